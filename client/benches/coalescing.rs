@@ -34,9 +34,10 @@ async fn main() {
             // Warm up: the stream opens in the background during these calls.
             run(&client, TIME / 8).await;
             let (calls, took) = run(&client, TIME).await;
-            let name = match knows_streams {
-                true => "on one stream",
-                false => "each on its own",
+            let name = if knows_streams {
+                "on one stream"
+            } else {
+                "each on its own"
             };
             let rate = calls as f64 / took.as_secs_f64();
             println!("{name:<16} {rate:>9.0} calls a second");

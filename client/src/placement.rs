@@ -439,11 +439,12 @@ impl Link {
                 Some(source) => {
                     self.connections.on_failure(&connection);
                     let cause = root_cause(source);
-                    Err(match is_unsent(&status) {
-                        true => unreachable(&cause),
-                        false => CallError::NoAnswer {
+                    Err(if is_unsent(&status) {
+                        unreachable(&cause)
+                    } else {
+                        CallError::NoAnswer {
                             cause: about(&cause),
-                        },
+                        }
                     })
                 }
                 None if status.code() == Code::Unimplemented && message.lists_members() => {

@@ -197,9 +197,10 @@ impl LeaderLoop {
         count: u32,
     ) -> Option<Result<Range<u64>, ProposeError>> {
         let taken = leadership.ids.lock().take(count)?;
-        Some(match self.group.holds_lease(leadership.term) {
-            true => Ok(taken),
-            false => Err(ProposeError::NotLeader),
+        Some(if self.group.holds_lease(leadership.term) {
+            Ok(taken)
+        } else {
+            Err(ProposeError::NotLeader)
         })
     }
 
@@ -445,12 +446,13 @@ impl LeaderLoop {
         if self.clock_differs.swap(differs, Ordering::Relaxed) == differs {
             return;
         }
-        match differs {
-            true => tracing::warn!(
+        if differs {
+            tracing::warn!(
                 ahead_ms,
                 "the wall clock of this machine has jumped: placement's time follows it slowly"
-            ),
-            false => tracing::info!("placement's time agrees with the wall clock again"),
+            )
+        } else {
+            tracing::info!("placement's time agrees with the wall clock again")
         }
     }
 
@@ -519,9 +521,10 @@ impl LeaderLoop {
             };
             leadership.admit(decision, ids, &settings, self.group.now());
         }
-        match leadership.has_work_in_progress(&self.group.state().read()) {
-            true => Activity::InProgress,
-            false => pace,
+        if leadership.has_work_in_progress(&self.group.state().read()) {
+            Activity::InProgress
+        } else {
+            pace
         }
     }
 

@@ -74,9 +74,10 @@ pub fn next_step(
     // voters.
     let hands_over = state.has_removed_member(own).then_some(Step::HandOver);
     let joining = joining.map(Step::Change);
-    match planted(Mutant::LeftWithoutSuccessor) {
-        true => hands_over.or(joining),
-        false => joining.or(hands_over),
+    if planted(Mutant::LeftWithoutSuccessor) {
+        hands_over.or(joining)
+    } else {
+        joining.or(hands_over)
     }
 }
 
@@ -146,11 +147,10 @@ pub fn admission(
             ));
         }
         // An outdated IP address may have led the process to another cluster.
-        return match members().any(|it| listed_urls.contains(&it.url)) {
-            true => Admission::Invite,
-            false => {
-                Admission::RetryLater("--initial-cluster lists none of its members".to_owned())
-            }
+        return if members().any(|it| listed_urls.contains(&it.url)) {
+            Admission::Invite
+        } else {
+            Admission::RetryLater("--initial-cluster lists none of its members".to_owned())
         };
     };
     if member.url != *url {

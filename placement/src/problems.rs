@@ -361,9 +361,10 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             return vec![Problem::about(ProblemKind::Unheard, id, text, "doctor")];
         }
         let text = format!("store {id} ({address}) is {}: {silence}", status.state);
-        let arguments = match status.is_needed {
-            true => format!("explain store {id}  # start it again, or add a store to replace it"),
-            false => format!("store drain {id}  # only if it cannot be started again"),
+        let arguments = if status.is_needed {
+            format!("explain store {id}  # start it again, or add a store to replace it")
+        } else {
+            format!("store drain {id}  # only if it cannot be started again")
         };
         // The store's last report is stale, so skip the other checks.
         return vec![Problem::about(ProblemKind::Silent, id, text, &arguments)];

@@ -299,9 +299,10 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
 /// Returns the founding members from the arguments, or `None` if `--join` is given. They apply only
 /// if the data directory does not record a join.
 fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, Failure> {
-    match args.join_addresses()?.is_empty() {
-        true => args.initial_cluster(listener.address()).map(Some),
-        false => Ok(None),
+    if args.join_addresses()?.is_empty() {
+        args.initial_cluster(listener.address()).map(Some)
+    } else {
+        Ok(None)
     }
 }
 

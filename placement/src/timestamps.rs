@@ -87,9 +87,10 @@ impl Oracle {
     /// Starts serving. `found_bound_ms` is the bound in the state before this term, and `bound_ms`
     /// is the raised bound, which is already applied.
     pub fn begin(&mut self, term: u64, found_bound_ms: u64, now_ms: u64, bound_ms: u64) {
-        let first = match planted(Mutant::TimestampsFromClock) {
-            true => now_ms,
-            false => now_ms.max(found_bound_ms),
+        let first = if planted(Mutant::TimestampsFromClock) {
+            now_ms
+        } else {
+            now_ms.max(found_bound_ms)
         };
         assert!(
             first < bound_ms,

@@ -21,9 +21,10 @@ use super::history::{Action, Operation, Outcome, Value};
 pub(super) fn check(history: &[Operation]) -> Result<(), String> {
     let writes = Writes::of(history);
     for reads in group_operations(history, |action| *action == Action::Get) {
-        let torn = match writes.can_coexist(&reads) {
-            true => writes.find_torn_batch(&reads),
-            false => Some("its values were never there at the same time".to_owned()),
+        let torn = if writes.can_coexist(&reads) {
+            writes.find_torn_batch(&reads)
+        } else {
+            Some("its values were never there at the same time".to_owned())
         };
         if let Some(why) = torn {
             let shown = reads.iter().map(|read| (&read.key, value_read(read)));

@@ -157,15 +157,16 @@ fn smallest_bad_prefix(operations: &[&Operation]) -> Vec<Operation> {
         let mut prefix: Vec<Operation> = operations
             .iter()
             .filter(|operation| operation.begin <= end)
-            .map(
-                |operation| match operation.succeeded() && operation.end > end {
-                    true => Operation {
+            .map(|operation| {
+                if operation.succeeded() && operation.end > end {
+                    Operation {
                         outcome: Outcome::Unknown,
                         ..(*operation).clone()
-                    },
-                    false => (*operation).clone(),
-                },
-            )
+                    }
+                } else {
+                    (*operation).clone()
+                }
+            })
             .collect();
         prefix.sort_by_key(|operation| (operation.end, operation.begin));
         prefix

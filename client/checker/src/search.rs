@@ -129,9 +129,10 @@ impl Search {
 fn previous_duplicates(items: &[TimedStep]) -> Vec<Option<usize>> {
     let twin = |(index, item): (usize, &TimedStep)| {
         let is_same = |other: &TimedStep| other.is_open() && other.step == item.step;
-        match item.is_open() {
-            true => items[..index].iter().rposition(is_same),
-            false => None,
+        if item.is_open() {
+            items[..index].iter().rposition(is_same)
+        } else {
+            None
         }
     };
     items.iter().enumerate().map(twin).collect()

@@ -425,9 +425,10 @@ fn a_snapshot_may_include_an_open_write() {
 /// Both registers are 1, and a batch makes both 2.
 fn batch(is_known: bool) -> Vec<Operation> {
     let part = |key: &str, value: &str| {
-        let put = match is_known {
-            true => put(50, 90, value),
-            false => lost_put(50, value),
+        let put = if is_known {
+            put(50, 90, value)
+        } else {
+            lost_put(50, value)
         };
         Operation {
             at_once: Some(7),

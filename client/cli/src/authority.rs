@@ -162,11 +162,10 @@ fn new_key() -> Result<KeyPair, Failure> {
 
 /// Parses a certificate name.
 pub(crate) fn parse_name(text: &str) -> Result<String, String> {
-    match Policy::is_valid_name(text) && !text.eq_ignore_ascii_case(CA) {
-        true => Ok(text.to_owned()),
-        false => {
-            Err("give 1 to 64 letters, digits, spaces and . _ - @, other than `ca`".to_owned())
-        }
+    if Policy::is_valid_name(text) && !text.eq_ignore_ascii_case(CA) {
+        Ok(text.to_owned())
+    } else {
+        Err("give 1 to 64 letters, digits, spaces and . _ - @, other than `ca`".to_owned())
     }
 }
 
@@ -178,15 +177,16 @@ pub(crate) fn parse_host(text: &str) -> Result<String, String> {
                 .chars()
                 .all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
     };
-    match text.parse::<IpAddr>().is_ok()
+    if text.parse::<IpAddr>().is_ok()
         || text
             .strip_prefix("*.")
             .unwrap_or(text)
             .split('.')
             .all(is_label)
     {
-        true => Ok(text.to_owned()),
-        false => Err("give a host name or an IP address, without a port".to_owned()),
+        Ok(text.to_owned())
+    } else {
+        Err("give a host name or an IP address, without a port".to_owned())
     }
 }
 

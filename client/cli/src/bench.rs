@@ -126,9 +126,10 @@ impl Bench {
                 Options { deadline },
                 global.credentials.clone(),
             ),
-            transactions: match self.workload.is_transactional() {
-                true => Some(transactions.await?),
-                false => None,
+            transactions: if self.workload.is_transactional() {
+                Some(transactions.await?)
+            } else {
+                None
             },
         })
     }

@@ -182,9 +182,10 @@ impl Cli {
         let global = &self.global;
         match self.command {
             Command::Playground(args) => {
-                let report = match global.wants_json() {
-                    true => ReportFormat::Json,
-                    false => ReportFormat::Text,
+                let report = if global.wants_json() {
+                    ReportFormat::Json
+                } else {
+                    ReportFormat::Text
                 };
                 playground::run(args, report).await
             }

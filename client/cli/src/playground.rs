@@ -140,9 +140,10 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
     report.print(&format!(
         "data: {}{}",
         directory.path().display(),
-        match directory.is_kept() {
-            true => " (kept)",
-            false => " (removed at the end; keep it with --tag NAME or --data-dir DIR)",
+        if directory.is_kept() {
+            " (kept)"
+        } else {
+            " (removed at the end; keep it with --tag NAME or --data-dir DIR)"
         }
     ));
     warn_if_unoptimised();

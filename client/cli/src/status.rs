@@ -349,9 +349,10 @@ fn notes(answer: &OverviewResponse) -> Vec<String> {
     }
     if answer.clock_ahead_ms != 0 {
         let seconds = answer.clock_ahead_ms.unsigned_abs() as f64 / 1e3;
-        let (is_ahead, pace) = match answer.clock_ahead_ms > 0 {
-            true => ("ahead of", "faster"),
-            false => ("behind", "slower"),
+        let (is_ahead, pace) = if answer.clock_ahead_ms > 0 {
+            ("ahead of", "faster")
+        } else {
+            ("behind", "slower")
         };
         notes.push(format!(
             "the clock of the placement leader is {seconds:.1} s {is_ahead} the cluster time, which \

@@ -37,9 +37,10 @@ impl Failure {
 
     /// Converts the error of a failed call into `Unreachable` or `Refused`.
     fn from_call_error(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
-        match is_unreachable {
-            true => Failure::Unreachable(error.to_string()),
-            false => Failure::Refused(error.to_string()),
+        if is_unreachable {
+            Failure::Unreachable(error.to_string())
+        } else {
+            Failure::Refused(error.to_string())
         }
     }
 }

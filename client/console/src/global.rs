@@ -71,9 +71,10 @@ impl Global {
     /// Prints the result of a data command. Uses JSON only on explicit request, because scripts
     /// expect the bare result from a pipe.
     pub fn print_result(&self, json: &serde_json::Value, text: &str) {
-        match self.wants_json() {
-            true => output::print_json(json),
-            false => output::print_line(text),
+        if self.wants_json() {
+            output::print_json(json)
+        } else {
+            output::print_line(text)
         }
     }
 

@@ -17,9 +17,10 @@ pub enum Output {
 impl Output {
     /// Returns the requested format. The default is a table on a terminal and JSON in a pipe.
     pub fn or_by_terminal(asked: Option<Output>) -> Output {
-        asked.unwrap_or(match std::io::stdout().is_terminal() {
-            true => Output::Table,
-            false => Output::Json,
+        asked.unwrap_or(if std::io::stdout().is_terminal() {
+            Output::Table
+        } else {
+            Output::Json
         })
     }
 }

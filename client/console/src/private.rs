@@ -65,8 +65,9 @@ pub fn without_line_end(text: &str) -> String {
 /// Restricts standard output to owner-only access if it is redirected to a file.
 pub fn protect_stdout() -> io::Result<()> {
     let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    match file.metadata()?.is_file() {
-        true => file.set_permissions(Permissions::from_mode(0o600)),
-        false => Ok(()),
+    if file.metadata()?.is_file() {
+        file.set_permissions(Permissions::from_mode(0o600))
+    } else {
+        Ok(())
     }
 }

@@ -246,9 +246,10 @@ impl Profile {
 
 /// Parses a profile name.
 pub fn name(text: &str) -> Result<String, String> {
-    match Policy::is_valid_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err("give 1 to 64 letters, digits, spaces and . _ - @".to_owned()),
+    if Policy::is_valid_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("give 1 to 64 letters, digits, spaces and . _ - @".to_owned())
     }
 }
 

@@ -44,9 +44,10 @@ impl Range {
 
 /// Returns the exclusive end of the range that holds only `key`.
 pub fn key_end(key: &[u8]) -> Bytes {
-    match key.len() < tinykv_keys::KEY_BYTES_MAX {
-        true => [key, &[0]].concat().into(),
-        false => prefix_end(key),
+    if key.len() < tinykv_keys::KEY_BYTES_MAX {
+        [key, &[0]].concat().into()
+    } else {
+        prefix_end(key)
     }
 }
 

@@ -47,9 +47,10 @@ impl ColumnMapping {
             );
         }
         let names: Vec<&str> = names.iter().map(|name| name.trim()).collect();
-        let expires_at = match columns.selects("expires_at") {
-            true => None,
-            false => find(&names, "expires_at")?,
+        let expires_at = if columns.selects("expires_at") {
+            None
+        } else {
+            find(&names, "expires_at")?
         };
         let named = (0..names.len()).filter(|at| !names[*at].is_empty() && Some(*at) != expires_at);
         let named: Vec<usize> = named.collect();
@@ -86,9 +87,10 @@ impl ColumnMapping {
                 Source::Object(names.iter().map(column).collect::<Result<_, String>>()?)
             }
         };
-        let database = match columns.reads_database() {
-            true => find(&names, "redis_db")?.filter(|at| !key.is(*at) && !value.is(*at)),
-            false => None,
+        let database = if columns.reads_database() {
+            find(&names, "redis_db")?.filter(|at| !key.is(*at) && !value.is(*at))
+        } else {
+            None
         };
         let taken = |at: &usize| key.is(*at) || value.is(*at) || database == Some(*at);
         let unknown: Vec<&str> = named

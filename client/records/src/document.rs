@@ -158,10 +158,13 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
             (true, true) => Ok(Completeness::Whole),
             // An `etcdctl` response without any keys.
             (false, true) if names.contains(&"header") => Ok(Completeness::Whole),
-            (false, _) => match self.0(Object(fields)) {
-                true => Err(A::Error::custom("stopped")),
-                false => Ok(Completeness::Whole),
-            },
+            (false, _) => {
+                if self.0(Object(fields)) {
+                    Err(A::Error::custom("stopped"))
+                } else {
+                    Ok(Completeness::Whole)
+                }
+            }
         }
     }
 }

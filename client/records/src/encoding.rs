@@ -130,9 +130,10 @@ impl<R: Read> Utf8Reader<R> {
                     .decode_to_utf8_without_replacement(source, &mut self.text, self.ended);
             self.start += read;
             if let DecoderResult::Malformed(..) = result {
-                let what = match self.ended && self.start == self.raw.len() {
-                    true => "the file ends inside a character; it was cut off",
-                    false => "invalid character; the file is damaged or in another encoding",
+                let what = if self.ended && self.start == self.raw.len() {
+                    "the file ends inside a character; it was cut off"
+                } else {
+                    "invalid character; the file is damaged or in another encoding"
                 };
                 self.pending_error = Some(format!("{} expected: {what}", self.name));
             }
@@ -171,9 +172,12 @@ mod tests {
     use super::*;
 
     fn utf16(text: &str, big: bool) -> Vec<u8> {
-        let bytes = |unit: u16| match big {
-            true => unit.to_be_bytes(),
-            false => unit.to_le_bytes(),
+        let bytes = |unit: u16| {
+            if big {
+                unit.to_be_bytes()
+            } else {
+                unit.to_le_bytes()
+            }
         };
         text.encode_utf16().flat_map(bytes).collect()
     }

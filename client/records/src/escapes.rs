@@ -51,9 +51,10 @@ pub(super) fn classify(cell: &[u8]) -> Evidence {
             (false, false) => {}
         }
     }
-    match is_path(cell) {
-        true => Evidence::Ambiguous,
-        false => Evidence::Escapes,
+    if is_path(cell) {
+        Evidence::Ambiguous
+    } else {
+        Evidence::Escapes
     }
 }
 
@@ -158,12 +159,15 @@ impl Backslashes {
         match (self.proved_escapes, self.proved_literal) {
             (true, false) => Ok(Backslash::Escapes),
             (false, true) if self.quoted || !self.may_be_escapes => Ok(Backslash::Literal),
-            (false, false) if self.quoted => match self.may_be_escapes {
-                true => Err(format!(
-                    "cannot tell an escape from a literal backslash; {ESCAPES_HINT}"
-                )),
-                false => Ok(Backslash::Literal),
-            },
+            (false, false) if self.quoted => {
+                if self.may_be_escapes {
+                    Err(format!(
+                        "cannot tell an escape from a literal backslash; {ESCAPES_HINT}"
+                    ))
+                } else {
+                    Ok(Backslash::Literal)
+                }
+            }
             (false, false) if !self.is_ambiguous => Ok(Backslash::Escapes),
             (false, false) => Err(format!(
                 "cannot tell an escape from a literal backslash, as in a Windows path or in JSON; \

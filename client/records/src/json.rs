@@ -166,9 +166,10 @@ impl Object {
                 serde_json::to_vec(&object).expect("fields are written into memory")
             }
         };
-        let expires_at = match columns.selects("expires_at") {
-            true => None,
-            false => self.expires_at()?,
+        let expires_at = if columns.selects("expires_at") {
+            None
+        } else {
+            self.expires_at()?
         };
         Ok(UncheckedRecord {
             key,
@@ -248,9 +249,10 @@ fn not_a_string(name: &str, raw: &RawValue) -> RecordError {
 
 /// Returns the text of a string, or the verbatim JSON of any other value.
 fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, RecordError> {
-    match raw.get().starts_with('"') {
-        true => parse_string("it", raw).map(String::into_bytes),
-        false => Ok(raw.get().as_bytes().to_vec()),
+    if raw.get().starts_with('"') {
+        parse_string("it", raw).map(String::into_bytes)
+    } else {
+        Ok(raw.get().as_bytes().to_vec())
     }
 }
 

@@ -63,9 +63,10 @@ impl Layout {
             None => looks_like_json(text) || looks_like_json(skip_comment(text)),
         };
         if is_json {
-            return Ok(match is_document(text) {
-                true => Layout::JsonDocument,
-                false => Layout::JsonLines,
+            return Ok(if is_document(text) {
+                Layout::JsonDocument
+            } else {
+                Layout::JsonLines
             });
         }
         Table::detect(head, choices).map(Layout::Table)
@@ -164,9 +165,10 @@ impl Table {
         for row in head.rows(separator, quotes) {
             let mut row = strip_line_end(row).to_vec();
             row.push(b'\n');
-            let cut = match quoted {
-                true => cells.unquote(&row),
-                false => cells.split(strip_line_end(&row)),
+            let cut = if quoted {
+                cells.unquote(&row)
+            } else {
+                cells.split(strip_line_end(&row))
             };
             if cut.is_err() || cells.iter().all(<[u8]>::is_empty) {
                 continue;

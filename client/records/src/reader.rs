@@ -134,13 +134,14 @@ impl Reader {
             false => 0,
         };
         let raw = raw[mark_length..].to_vec();
-        let mut head = match encoding == UTF_8 {
-            true => raw.clone(),
-            false => encoding
+        let mut head = if encoding == UTF_8 {
+            raw.clone()
+        } else {
+            encoding
                 .decode_without_bom_handling(&raw)
                 .0
                 .into_owned()
-                .into_bytes(),
+                .into_bytes()
         };
         let mut text: Box<dyn Read + Send> = Box::new(Cursor::new(raw).chain(input));
         if encoding != UTF_8 {
@@ -378,12 +379,13 @@ fn append_row(
             Err(wrong) => return Err(wrong.at(number)),
         }
     }
-    match row.is_empty() {
-        true => Ok(false),
-        false => Err(Problem::fatal(
+    if row.is_empty() {
+        Ok(false)
+    } else {
+        Err(Problem::fatal(
             number,
             "a quoted cell without an end; the file was cut off, or a quote is missing".to_owned(),
-        )),
+        ))
     }
 }
 

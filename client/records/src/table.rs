@@ -80,9 +80,10 @@ impl RowParser {
         if line.iter().all(|byte| *byte == b' ') {
             return Ok(None);
         }
-        match self.table.quoted {
-            true => self.cells.unquote(row)?,
-            false => self.cells.split(line)?,
+        if self.table.quoted {
+            self.cells.unquote(row)?
+        } else {
+            self.cells.split(line)?
         }
         if self.cells.iter().all(<[u8]>::is_empty) {
             return Ok(None);
@@ -95,10 +96,7 @@ impl RowParser {
             let plan = self.map_columns();
             self.is_unmappable = plan.is_err();
             self.mapping = Some(plan?);
-            return match has_header {
-                true => Ok(None),
-                false => self.read(row),
-            };
+            return if has_header { Ok(None) } else { self.read(row) };
         };
         let (width, found) = (plan.width, self.cells.len());
         let expires_at = match self.cells.iter().nth(2) {

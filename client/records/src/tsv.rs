@@ -17,9 +17,10 @@ const HEADER_NAMES: [&str; 4] = ["key", "value", "key_base64", "value_base64"];
 pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<UtcTime>) {
     let (key, value) = (key_cell(key), value_cell(value));
     let pair = format!("{key}\t{value}");
-    line.extend(match is_tab_quoted(pair.as_bytes()) {
-        true => format!("{}\t{value}", key.replace('"', "\\x22")).into_bytes(),
-        false => pair.into_bytes(),
+    line.extend(if is_tab_quoted(pair.as_bytes()) {
+        format!("{}\t{value}", key.replace('"', "\\x22")).into_bytes()
+    } else {
+        pair.into_bytes()
     });
     if let Some(moment) = expires_at {
         line.push(b'\t');
@@ -38,9 +39,10 @@ fn key_cell(key: &[u8]) -> String {
             .any(|name| cell.eq_ignore_ascii_case(name))
         || cell.starts_with("sep=")
         || looks_like_json(cell.as_bytes());
-    match is_other {
-        true => escape_first_char(&cell),
-        false => cell,
+    if is_other {
+        escape_first_char(&cell)
+    } else {
+        cell
     }
 }
 
@@ -48,9 +50,10 @@ fn value_cell(value: &[u8]) -> String {
     let cell = escape_unambiguously(value);
     let mut quoting = QuoteScanner::default();
     let is_open = quoting.scan(cell.as_bytes(), b'\t') == Ok(true);
-    match is_open || quoting.needed {
-        true => escape_first_char(&cell),
-        false => cell,
+    if is_open || quoting.needed {
+        escape_first_char(&cell)
+    } else {
+        cell
     }
 }
 

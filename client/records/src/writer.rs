@@ -148,12 +148,13 @@ impl Writer {
         self.begin_record(text);
         collection::write(text, key, chunk);
         text.extend((!self.format.is_array).then_some(b'\n'));
-        match text.len() - start < RECORD_BYTES_MAX {
-            true => Ok(()),
-            false => Err(format!(
+        if text.len() - start < RECORD_BYTES_MAX {
+            Ok(())
+        } else {
+            Err(format!(
                 "an element of `{}` takes more than 48 MiB as JSON; use `tinykv-ctl backup`",
                 escaped(key)
-            )),
+            ))
         }
     }
 

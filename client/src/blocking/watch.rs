@@ -107,9 +107,10 @@ impl Iterator for Watcher {
     type Item = Result<Batch, WatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.has_ended {
-            true => None,
-            false => self.next_timeout(Duration::MAX).transpose(),
+        if self.has_ended {
+            None
+        } else {
+            self.next_timeout(Duration::MAX).transpose()
         }
     }
 }

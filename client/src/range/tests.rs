@@ -59,9 +59,10 @@ fn visit<V: Visit>(
 
 /// Returns a store's response to a scan, truncated after `cut` keys.
 fn scanned(data: &Data, asked: &kvrpcpb::RawScanRequest, cut: usize) -> kvrpcpb::RawScanResponse {
-    let mut keys = match asked.reverse {
-        false => within(data, &asked.start_key, &asked.end_key),
-        true => within(data, &asked.end_key, &asked.start_key),
+    let mut keys = if asked.reverse {
+        within(data, &asked.end_key, &asked.start_key)
+    } else {
+        within(data, &asked.start_key, &asked.end_key)
     };
     if asked.reverse {
         keys.reverse();

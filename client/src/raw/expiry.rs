@@ -86,11 +86,12 @@ impl RawClient {
             ..Default::default()
         };
         let (response, _) = self.call(&key, request).await?;
-        Ok(match response.not_found {
-            true => Expired::NotFound,
-            false => Expired::Changed {
+        Ok(if response.not_found {
+            Expired::NotFound
+        } else {
+            Expired::Changed {
                 had_expiry: response.had_expiry,
-            },
+            }
         })
     }
 

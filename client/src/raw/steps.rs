@@ -42,9 +42,10 @@ pub struct EncodedSteps {
 impl EncodedSteps {
     /// Returns the routing key of a key.
     fn routing_key(&self, key: &Bytes) -> Bytes {
-        match self.has_keyspaces {
-            true => Bytes::from(RoutingKey::of_encoded(key).into_bytes()),
-            false => key.clone(),
+        if self.has_keyspaces {
+            Bytes::from(RoutingKey::of_encoded(key).into_bytes())
+        } else {
+            key.clone()
         }
     }
 }
@@ -72,9 +73,10 @@ impl RawClient {
         if keys.is_empty() {
             return Ok(StepsOutcome::Done(Vec::new()));
         }
-        let access = match list.only_reads() {
-            true => Access::Read,
-            false => Access::Write,
+        let access = if list.only_reads() {
+            Access::Read
+        } else {
+            Access::Write
         };
         let encoded = EncodedSteps {
             keys,
@@ -124,9 +126,10 @@ impl RawClient {
             .driver
             .call_as(steps.access, point, deadline, request)
             .await?;
-        match response.outcome.is_empty() {
-            true => Err(StepsError::Apart([first.clone(), last.clone()])),
-            false => Ok(response.outcome),
+        if response.outcome.is_empty() {
+            Err(StepsError::Apart([first.clone(), last.clone()]))
+        } else {
+            Ok(response.outcome)
         }
     }
 

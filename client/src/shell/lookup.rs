@@ -59,11 +59,12 @@ pub(super) async fn store_address(
     };
     let answer = placement.call_with_deadline(request, deadline).await?;
     let address = answer.store.map(|store| store.address).unwrap_or_default();
-    match address.is_empty() {
-        true => Err(LookupFailure::Unknown {
+    if address.is_empty() {
+        Err(LookupFailure::Unknown {
             message: format!("store {store} has no address"),
-        }),
-        false => Ok(address),
+        })
+    } else {
+        Ok(address)
     }
 }
 

@@ -163,25 +163,28 @@ impl Keyspace {
 
     /// Adds the keyspace prefix to a key.
     pub(crate) fn add_prefix(&self, key: &Bytes) -> Bytes {
-        match self.prefix.is_empty() {
-            true => key.clone(),
-            false => Bytes::from([&self.prefix[..], key].concat()),
+        if self.prefix.is_empty() {
+            key.clone()
+        } else {
+            Bytes::from([&self.prefix[..], key].concat())
         }
     }
 
     /// Adds the keyspace prefix to a range's end. An empty end becomes the end of the keyspace.
     pub(crate) fn add_prefix_to_end(&self, end: &Bytes) -> Bytes {
-        match end.is_empty() {
-            true => crate::range::prefix_end(&self.prefix),
-            false => self.add_prefix(end),
+        if end.is_empty() {
+            crate::range::prefix_end(&self.prefix)
+        } else {
+            self.add_prefix(end)
         }
     }
 
     /// Strips the keyspace prefix from a stored key.
     pub(crate) fn strip_prefix(&self, key: &Bytes) -> Bytes {
-        match key.starts_with(&self.prefix) {
-            true => key.slice(self.prefix.len()..),
-            false => key.clone(),
+        if key.starts_with(&self.prefix) {
+            key.slice(self.prefix.len()..)
+        } else {
+            key.clone()
         }
     }
 
@@ -208,9 +211,10 @@ impl Keyspace {
 
     /// Returns a request context with the API version for this keyspace.
     pub(crate) fn context(&self) -> kvrpcpb::Context {
-        let api_version = match self.prefix.is_empty() {
-            true => kvrpcpb::ApiVersion::V1,
-            false => kvrpcpb::ApiVersion::V2,
+        let api_version = if self.prefix.is_empty() {
+            kvrpcpb::ApiVersion::V1
+        } else {
+            kvrpcpb::ApiVersion::V2
         };
         kvrpcpb::Context {
             api_version: api_version.into(),

@@ -108,9 +108,10 @@ impl Commit {
                 }
             }
         }
-        self.step = match locks.is_empty() {
-            true => Step::Draw,
-            false => Step::Settle(locks),
+        self.step = if locks.is_empty() {
+            Step::Draw
+        } else {
+            Step::Settle(locks)
         };
     }
 
@@ -132,9 +133,10 @@ impl Commit {
 
     /// Handles the commit timestamp that placement allocated.
     pub fn on_drawn(&mut self, timestamp: Timestamp) {
-        self.step = match planted(Mutant::SecondariesFirst) {
-            false => Step::Commit(timestamp),
-            true => Step::Committed(timestamp),
+        self.step = if planted(Mutant::SecondariesFirst) {
+            Step::Committed(timestamp)
+        } else {
+            Step::Commit(timestamp)
         };
     }
 

@@ -122,9 +122,12 @@ impl Committer {
                     .keys
                     .extend(mutations.iter().map(|it| it.key.clone()));
                 let chosen = self.leader_commit_ts.filter(|_| answer.min_commit_ts != 0);
-                let latest = |at: Timestamp| match planted(Mutant::AsyncCommitTooEarly) {
-                    false => at.max(Timestamp(answer.min_commit_ts)),
-                    true => Timestamp(answer.min_commit_ts),
+                let latest = |at: Timestamp| {
+                    if planted(Mutant::AsyncCommitTooEarly) {
+                        Timestamp(answer.min_commit_ts)
+                    } else {
+                        at.max(Timestamp(answer.min_commit_ts))
+                    }
                 };
                 self.leader_commit_ts = chosen.map(latest);
             } else {
@@ -146,9 +149,12 @@ impl Committer {
             for_update,
             ..
         } = &self.held;
-        let check = |mutation: &Mutation| match reserved.contains(&mutation.key) {
-            true => PessimisticAction::DoPessimisticCheck as i32,
-            false => PessimisticAction::DoConstraintCheck as i32,
+        let check = |mutation: &Mutation| {
+            if reserved.contains(&mutation.key) {
+                PessimisticAction::DoPessimisticCheck as i32
+            } else {
+                PessimisticAction::DoConstraintCheck as i32
+            }
         };
         let is_async = self.leader_commit_ts.is_some();
         let lists = is_async && mutations.iter().any(|it| it.key == holder.primary);
@@ -161,9 +167,10 @@ impl Committer {
             lock_ttl: holder.ttl_ms(),
             txn_size: self.keys.len() as u64,
             for_update_ts: for_update.0,
-            pessimistic_actions: match reserved.is_empty() {
-                true => Vec::new(),
-                false => mutations.iter().map(check).collect(),
+            pessimistic_actions: if reserved.is_empty() {
+                Vec::new()
+            } else {
+                mutations.iter().map(check).collect()
             },
             // Lets readers push the commit past their read timestamp instead of waiting.
             min_commit_ts: holder.start.max(*for_update).next().0,

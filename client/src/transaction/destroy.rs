@@ -94,9 +94,10 @@ impl Visit for RangeRemoval {
     }
 
     fn on_answer(&mut self, route: &Route, answer: kvrpcpb::DeleteRangeResponse) {
-        match answer.error.is_empty() {
-            true => self.walk.finish_region(route),
-            false => self.error = answer.error,
+        if answer.error.is_empty() {
+            self.walk.finish_region(route)
+        } else {
+            self.error = answer.error;
         }
     }
 }

@@ -44,9 +44,10 @@ impl TransactionClient {
         time: Duration,
     ) -> Result<(), TransactionError> {
         let seconds = i64::try_from(time.as_millis().div_ceil(1_000)).unwrap_or(i64::MAX);
-        match self.update_hold(name, at, seconds.max(1)).await? <= at {
-            true => Ok(()),
-            false => Err(TransactionError::TooOld),
+        if self.update_hold(name, at, seconds.max(1)).await? <= at {
+            Ok(())
+        } else {
+            Err(TransactionError::TooOld)
         }
     }
 

@@ -107,9 +107,10 @@ impl Writes {
 
     /// Returns the buffered values of a range, in scan order.
     pub(crate) fn scan(&self, scan: &Scan) -> VecDeque<(Bytes, Option<Bytes>)> {
-        let upper = match scan.upper.is_empty() {
-            true => Bound::Unbounded,
-            false => Bound::Excluded(&scan.upper),
+        let upper = if scan.upper.is_empty() {
+            Bound::Unbounded
+        } else {
+            Bound::Excluded(&scan.upper)
         };
         if !scan.upper.is_empty() && scan.lower >= scan.upper {
             return VecDeque::new();

@@ -102,9 +102,10 @@ pub(super) fn is_outage(error: &Error) -> bool {
 
 /// Fails with the violation `what` unless a response is valid.
 pub(super) fn ensure(is_valid: bool, what: &'static str) -> Result<(), WatchError> {
-    match is_valid {
-        true => Ok(()),
-        false => Err(WatchError::InvalidResponse { what }),
+    if is_valid {
+        Ok(())
+    } else {
+        Err(WatchError::InvalidResponse { what })
     }
 }
 

@@ -116,9 +116,10 @@ impl Source {
             return Ok(());
         }
         let cluster = self.driver.cluster_id(self.deadline()).await?;
-        match cluster == position {
-            true => Ok(()),
-            false => Err(WatchError::OtherCluster { position, cluster }),
+        if cluster == position {
+            Ok(())
+        } else {
+            Err(WatchError::OtherCluster { position, cluster })
         }
     }
 

@@ -256,9 +256,10 @@ impl<'a> BatchWriter<'a> {
     }
 
     fn write_if_full(&mut self) -> Result<(), CopyError> {
-        match self.text.len() >= WRITE_BUFFER_BYTES {
-            true => self.write(),
-            false => Ok(()),
+        if self.text.len() >= WRITE_BUFFER_BYTES {
+            self.write()
+        } else {
+            Ok(())
         }
     }
 

@@ -174,9 +174,10 @@ impl Import {
             is_transactional: self.kind.txn,
         };
         let batches = start(plan)?;
-        let target = match self.kind.txn {
-            true => Target::Transactional(self.kind.connect(global).await?),
-            false => Target::Raw(Client::new(global), load::Uploads::default()),
+        let target = if self.kind.txn {
+            Target::Transactional(self.kind.connect(global).await?)
+        } else {
+            Target::Raw(Client::new(global), load::Uploads::default())
         };
         let mut import = Importer {
             target,
@@ -434,9 +435,12 @@ impl Totals {
         let mut runs = self.line_ranges.clone();
         runs.sort_unstable();
         let listed: u64 = runs.iter().map(|(first, last)| last - first + 1).sum();
-        let run = |(first, last): &(u64, u64)| match first == last {
-            true => first.to_string(),
-            false => format!("{first}-{last}"),
+        let run = |(first, last): &(u64, u64)| {
+            if first == last {
+                first.to_string()
+            } else {
+                format!("{first}-{last}")
+            }
         };
         let lines: Vec<String> = runs.iter().map(run).collect();
         let others = match self.undetermined - listed {

@@ -22,11 +22,12 @@ pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure
             "REPLACE".into(),
             text.clone(),
         ];
-        let loaded = match has_functions {
-            true => execute(global, words).await,
-            false => Err(Failure::Refused(format!(
+        let loaded = if has_functions {
+            execute(global, words).await
+        } else {
+            Err(Failure::Refused(format!(
                 "they need cluster version {ALL_DATA_COMMANDS_FROM}"
-            ))),
+            )))
         };
         match loaded {
             Err(Failure::Refused(reason)) => problems.push(format!(
@@ -36,9 +37,10 @@ pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure
             other => other?,
         }
     }
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::Refused(problems.join("\n"))),
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Refused(problems.join("\n")))
     }
 }
 
@@ -68,8 +70,9 @@ pub(super) fn title(text: &[u8]) -> String {
 
 fn failure(reply: &Reply) -> Failure {
     let text = reply.error_text().unwrap_or_default().into_owned();
-    match text.starts_with("TRYAGAIN") || text.starts_with("UNDETERMINED") {
-        true => Failure::Unreachable(text),
-        false => Failure::Refused(text),
+    if text.starts_with("TRYAGAIN") || text.starts_with("UNDETERMINED") {
+        Failure::Unreachable(text)
+    } else {
+        Failure::Refused(text)
     }
 }

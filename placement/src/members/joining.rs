@@ -132,18 +132,17 @@ fn parse_response(answer: JoinResponse, own: (&str, &str)) -> Result<JoinOutcome
         });
     }
     let is_sound = answer.group != 0 && own.id.0 != 0 && !members.is_empty();
-    match is_sound {
-        true => {
-            let group = answer.group;
-            let joined = JoinedGroup {
-                group,
-                own,
-                members,
-            };
-            Ok((joined, incarnations))
-        }
-        false => Err(Failure::configuration(
+    if is_sound {
+        let group = answer.group;
+        let joined = JoinedGroup {
+            group,
+            own,
+            members,
+        };
+        Ok((joined, incarnations))
+    } else {
+        Err(Failure::configuration(
             "the contacted member returned an incomplete group",
-        )),
+        ))
     }
 }

@@ -130,12 +130,13 @@ impl<'a> Evictor<'a> {
         for (store, leaders) in &self.loads.counts {
             let is_avoided = self.cluster.is_avoided(region.region.id, *store);
             let rank = (is_avoided, !self.cluster.is_preferred(region, *store));
-            match self.cluster.may_lead(region, *store) {
-                true => fit.push((rank, *leaders, *store)),
-                false => losers.push(RejectedStore {
+            if self.cluster.may_lead(region, *store) {
+                fit.push((rank, *leaders, *store))
+            } else {
+                losers.push(RejectedStore {
                     store: *store,
                     why: Rejection::NotCaughtUp,
-                }),
+                })
             }
         }
         fit.sort_unstable();

@@ -232,9 +232,10 @@ impl Simulation {
                 self.view.regions.update(merge.target, |target| {
                     target.stats.size_bytes += region.stats.size_bytes;
                     target.stats.keys += region.stats.keys;
-                    match region.region.start < target.region.start {
-                        true => target.region.start = region.region.start,
-                        false => target.region.end = region.region.end,
+                    if region.region.start < target.region.start {
+                        target.region.start = region.region.start;
+                    } else {
+                        target.region.end = region.region.end;
                     }
                 });
                 return;

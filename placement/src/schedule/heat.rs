@@ -60,11 +60,11 @@ impl HotThreshold {
 
     /// Returns whether the peer's own work reaches the threshold. Followers do so only by writes.
     pub(super) fn is_hot_peer(&self, region: &RegionView, peer: Peer) -> bool {
-        match region.leader.is_some_and(|leader| leader.id == peer.id) {
-            true => self.is_hot(region),
-            false => self
-                .work_min
-                .is_some_and(|min| region.flow.work(self.now).follower >= min),
+        if region.leader.is_some_and(|leader| leader.id == peer.id) {
+            self.is_hot(region)
+        } else {
+            self.work_min
+                .is_some_and(|min| region.flow.work(self.now).follower >= min)
         }
     }
 }

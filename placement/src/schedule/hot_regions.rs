@@ -270,9 +270,10 @@ impl<'a> HotBalancer<'a> {
             ),
         ]);
         let old = chosen.peer.id;
-        let action = match chosen.is_transfer() {
-            true => Action::TransferLeader { from, to },
-            false => Action::ReplaceReplica { old, from, to },
+        let action = if chosen.is_transfer() {
+            Action::TransferLeader { from, to }
+        } else {
+            Action::ReplaceReplica { old, from, to }
         };
         Decision::new(
             chosen.region,

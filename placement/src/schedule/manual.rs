@@ -351,9 +351,10 @@ impl RequestChecker<'_> {
 
     fn check_space(&self, store: StoreId) -> Result<(), ManualRefusal> {
         let known = self.cluster.view.stores.get(&store);
-        match known.is_some_and(|known| known.stats.is_out_of_space) {
-            true => Err(ManualRefusal::OutOfSpace { store }),
-            false => Ok(()),
+        if known.is_some_and(|known| known.stats.is_out_of_space) {
+            Err(ManualRefusal::OutOfSpace { store })
+        } else {
+            Ok(())
         }
     }
 

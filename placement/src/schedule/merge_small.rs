@@ -145,9 +145,10 @@ impl<'a> Merger<'a> {
     /// Returns the cost of merging `source` into `target`, or the reason why that is not possible.
     fn merge_cost(&self, source: &RegionView, target: &RegionView) -> Result<Cost, Rejection> {
         let (one, other) = (&source.region, &target.region);
-        let border = match one.start < other.start {
-            true => (&one.end, &other.start),
-            false => (&other.end, &one.start),
+        let border = if one.start < other.start {
+            (&one.end, &other.start)
+        } else {
+            (&other.end, &one.start)
         };
         if border.0 != border.1
             || is_bootstrap_edge(border.1)

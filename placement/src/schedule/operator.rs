@@ -364,12 +364,13 @@ fn add_steps(new: Peer) -> Vec<Step> {
 /// Returns the steps that replace `old` with `new`.
 fn replace_steps(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Vec<Step> {
     let (store, peer) = (new.store, new.id);
-    let mut steps = match settings.joint_changes {
-        true => vec![
+    let mut steps = if settings.joint_changes {
+        vec![
             Step::AddLearner { peer, store },
             Step::Exchange { new, old },
-        ],
-        false => add_steps(new),
+        ]
+    } else {
+        add_steps(new)
     };
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
     if leads && !settings.joint_changes {

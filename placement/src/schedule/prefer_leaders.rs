@@ -131,10 +131,11 @@ fn led_elsewhere<'a>(cluster: Cluster<'a>, planned: &[Decision]) -> Vec<&'a Regi
 }
 
 fn why_unfit(cluster: Cluster<'_>, region: &RegionView, store: StoreId) -> Option<Rejection> {
-    match cluster.is_preferred(region, store) && cluster.is_allowed(region, store) {
-        true => cluster
+    if cluster.is_preferred(region, store) && cluster.is_allowed(region, store) {
+        cluster
             .is_avoided(region.region.id, store)
-            .then_some(Rejection::Avoided),
-        false => Some(Rejection::PlacementRule),
+            .then_some(Rejection::Avoided)
+    } else {
+        Some(Rejection::PlacementRule)
     }
 }

@@ -227,9 +227,10 @@ impl<'a> Checker<'a> {
             from: learner.store,
             leader_to: None,
         };
-        let rule = match damaged {
-            true => Rule::DamagedReplica,
-            false => Rule::ExtraLearner,
+        let rule = if damaged {
+            Rule::DamagedReplica
+        } else {
+            Rule::ExtraLearner
         };
         Some((action, self.reason(region, rule)))
     }

@@ -87,9 +87,12 @@ impl<'a> PendingAdditions<'a> {
         let additions = self.counts.get(&store).copied().unwrap_or_default();
         let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
         let is_full = additions >= known.addition_limit.additions_max(settings);
-        is_full.then(|| match known.addition_limit.is_reduced(settings) {
-            true => Rejection::Slow(known.stats.slow_score),
-            false => Rejection::AdditionLimit,
+        is_full.then(|| {
+            if known.addition_limit.is_reduced(settings) {
+                Rejection::Slow(known.stats.slow_score)
+            } else {
+                Rejection::AdditionLimit
+            }
         })
     }
 }

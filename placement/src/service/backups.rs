@@ -107,9 +107,10 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
                 next.completed_ms = next.completed_ms.max(result.at_ms);
             }
             if result.url == next.url {
-                next.due_ms = match result.error.is_empty() {
-                    true => result.at_ms.saturating_add(next.every_ms),
-                    false => now_ms + next.every_ms.min(RETRY_MS),
+                next.due_ms = if result.error.is_empty() {
+                    result.at_ms.saturating_add(next.every_ms)
+                } else {
+                    now_ms + next.every_ms.min(RETRY_MS)
                 };
             }
             next.error = result.error.chars().take(TEXT_MAX).collect();

@@ -64,14 +64,15 @@ impl Service {
         let life_ms = u64::try_from(message.ttl)
             .unwrap_or(0)
             .saturating_mul(1_000);
-        let command = match message.service_id == GC_SERVICE_NAME {
-            true => self.safe_point_command(message.safe_point).await?,
-            false => Command::HoldHistory {
+        let command = if message.service_id == GC_SERVICE_NAME {
+            self.safe_point_command(message.safe_point).await?
+        } else {
+            Command::HoldHistory {
                 name: String::from_utf8_lossy(&message.service_id).into_owned(),
                 at: message.safe_point,
                 until_ms: now_ms.saturating_add(life_ms),
                 now_ms,
-            },
+            }
         };
         let mut min_safe_point = 0;
         match self.change_history(&command).await? {
@@ -134,13 +135,12 @@ impl etcdserverpb::kv_server::Kv for Service {
     ) -> Result<Response<etcdserverpb::RangeResponse>, Status> {
         self.require_leadership().await?;
         let key = request.into_inner().key;
-        let kvs: Vec<_> = match key.ends_with(SAFE_POINT_KEY) {
-            true => {
-                let safe_point = self.group().state().read().history().safe_point;
-                let value = safe_point.to_string().into();
-                vec![etcdserverpb::KeyValue { key, value }]
-            }
-            false => Vec::new(),
+        let kvs: Vec<_> = if key.ends_with(SAFE_POINT_KEY) {
+            let safe_point = self.group().state().read().history().safe_point;
+            let value = safe_point.to_string().into();
+            vec![etcdserverpb::KeyValue { key, value }]
+        } else {
+            Vec::new()
         };
         let cluster_id = self.cluster_id()?;
         Ok(Response::new(etcdserverpb::RangeResponse {

@@ -44,16 +44,15 @@ impl Service {
         };
         if let Some(command) = command {
             let in_force = self.group().state().read().cluster_version();
-            header = match in_force < KEPT_PREFIXES_FROM {
-                true => {
-                    let sentence = format!(
-                        "this needs cluster version {KEPT_PREFIXES_FROM}, and {in_force} is in \
+            header = if in_force < KEPT_PREFIXES_FROM {
+                let sentence = format!(
+                    "this needs cluster version {KEPT_PREFIXES_FROM}, and {in_force} is in \
                          force: once all processes have the new release, run `tinykv-ctl config \
                          set cluster_version {KEPT_PREFIXES_FROM}`"
-                    );
-                    error_header(header, ErrorType::InvalidValue, sentence)
-                }
-                false => self.change(header, &command).await?,
+                );
+                error_header(header, ErrorType::InvalidValue, sentence)
+            } else {
+                self.change(header, &command).await?
             };
         }
         let state = self.group().state().read();

@@ -39,9 +39,10 @@ impl placement::members_server::Members for Service {
         let leads = leader_loop.presumed_leadership().is_some()
             && leader_loop.await_leadership(LEASE_GAP_MAX).await.is_some();
         let group = leader_loop.group();
-        let time_ms = match leads {
-            true => group.time_ms(),
-            false => group.clock().at(group.now()).map_or(0, to_millis),
+        let time_ms = if leads {
+            group.time_ms()
+        } else {
+            group.clock().at(group.now()).map_or(0, to_millis)
         };
         Ok(Response::new(placement::GreetResponse {
             incarnation: leader_loop.member().incarnation,

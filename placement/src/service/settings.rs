@@ -69,9 +69,10 @@ impl Service {
         let view = coordinator.view();
         let held = view.store_counts().get(&store).copied().unwrap_or_default();
         let is_evicted = view.evicted.contains(&store);
-        let blocked_by = match is_evicted {
-            true => eviction_blockers(view, &settings, store, now),
-            false => Vec::new(),
+        let blocked_by = if is_evicted {
+            eviction_blockers(view, &settings, store, now)
+        } else {
+            Vec::new()
         };
         Ok(placement::EvictLeadersResponse {
             header: Some(header),

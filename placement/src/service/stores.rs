@@ -417,9 +417,10 @@ fn state_for_store(
 fn bootstrap_command(message: &pdpb::BootstrapRequest) -> Result<Command, String> {
     let store = store_from_request(message.store.as_ref(), message.header.as_ref())?;
     // TiKV's request has one region, and TinyKV's lists all of them.
-    let named = match message.regions.is_empty() {
-        true => message.region.as_slice(),
-        false => &message.regions,
+    let named = if message.regions.is_empty() {
+        message.region.as_slice()
+    } else {
+        &message.regions
     };
     let regions: Result<Vec<Region>, String> = named.iter().map(region_from_proto).collect();
     let regions = regions?;

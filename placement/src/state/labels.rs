@@ -23,9 +23,10 @@ impl State {
         let store = self.stores.get_mut(&id).expect("it is present");
         let before = store.labels.clone();
         for (level, value) in labels {
-            match value.is_empty() {
-                true => store.labels.remove(level),
-                false => store.labels.insert(level.clone(), value.clone()),
+            if value.is_empty() {
+                store.labels.remove(level)
+            } else {
+                store.labels.insert(level.clone(), value.clone())
             };
         }
         if store.labels != before {

@@ -86,12 +86,13 @@ impl Levels {
 /// Validates a label's value.
 pub(super) fn check_value(value: &str) -> Result<(), String> {
     let fits = |c: char| !c.is_whitespace() && !c.is_control() && c != ',' && c != '=';
-    match value.len() <= VALUE_BYTES_MAX && value.chars().all(fits) {
-        true => Ok(()),
-        false => Err(format!(
+    if value.len() <= VALUE_BYTES_MAX && value.chars().all(fits) {
+        Ok(())
+    } else {
+        Err(format!(
             "the value of a label must have at most {VALUE_BYTES_MAX} bytes and no spaces, commas \
              or `=`; got `{value}`"
-        )),
+        ))
     }
 }
 
@@ -110,9 +111,10 @@ impl fmt::Debug for Level {
 impl fmt::Display for Levels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.iter().map(|level| level.to_string()).collect();
-        match names.is_empty() {
-            true => f.write_str(NONE),
-            false => f.write_str(&names.join(",")),
+        if names.is_empty() {
+            f.write_str(NONE)
+        } else {
+            f.write_str(&names.join(","))
         }
     }
 }

@@ -31,9 +31,10 @@ impl State {
     /// Returns a member that has registered, even if it has since been removed.
     pub fn registered_member(&self, member: PeerId) -> Option<&MemberRecord> {
         let known = self.members.get(&member);
-        let known = match planted(Mutant::RemovedMemberForgotten) {
-            true => known,
-            false => known.or_else(|| self.removed_members.get(&member)),
+        let known = if planted(Mutant::RemovedMemberForgotten) {
+            known
+        } else {
+            known.or_else(|| self.removed_members.get(&member))
         };
         known.filter(|record| !record.is_invited())
     }

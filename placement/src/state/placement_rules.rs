@@ -45,9 +45,10 @@ pub struct PlacementRules {
 impl PlacementRule {
     /// Returns the rule's name in messages.
     pub fn name(&self) -> String {
-        match self.prefix.is_empty() {
-            true => "the cluster's rule".to_owned(),
-            false => format!("the rule for `{}`", self.prefix.escape_ascii()),
+        if self.prefix.is_empty() {
+            "the cluster's rule".to_owned()
+        } else {
+            format!("the rule for `{}`", self.prefix.escape_ascii())
         }
     }
 

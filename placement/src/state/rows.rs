@@ -350,10 +350,7 @@ fn put_process(process: u64, out: &mut Encoder) {
 }
 
 fn decode_process(from: &mut Decoder<'_>) -> Result<u64, FormatError> {
-    match from.is_at_end() {
-        true => Ok(0),
-        false => from.u64(),
-    }
+    if from.is_at_end() { Ok(0) } else { from.u64() }
 }
 
 fn key(kind: u8, id: Option<u64>) -> Bytes {

@@ -12,18 +12,20 @@ impl State {
     /// Returns the command that registers a store and, if the version allows, its directory's
     /// starts.
     pub fn start_store(&self, store: StoreRecord, starts: StartHistory) -> Command {
-        match self.cluster_version >= STARTS_FROM {
-            true => Command::StartStore { store, starts },
-            false => Command::PutStore(store),
+        if self.cluster_version >= STARTS_FROM {
+            Command::StartStore { store, starts }
+        } else {
+            Command::PutStore(store)
         }
     }
 
     /// Returns the command that registers a member and, if the version allows, its directory's
     /// starts.
     pub fn start_member(&self, member: MemberRecord, starts: StartHistory) -> Command {
-        match self.cluster_version >= STARTS_FROM {
-            true => Command::StartMember { member, starts },
-            false => Command::RegisterMember(member),
+        if self.cluster_version >= STARTS_FROM {
+            Command::StartMember { member, starts }
+        } else {
+            Command::RegisterMember(member)
         }
     }
 

@@ -194,9 +194,12 @@ impl PhysicalClock {
     /// Returns how far the wall clock is ahead of placement's time in milliseconds, or 0 if the
     /// difference is insignificant.
     pub fn ahead_ms(&self, wall: Duration, now: Duration) -> i64 {
-        let millis = |difference: Duration| match difference > DIFFERENCE_MAX {
-            true => i64::try_from(difference.as_millis()).unwrap_or(i64::MAX),
-            false => 0,
+        let millis = |difference: Duration| {
+            if difference > DIFFERENCE_MAX {
+                i64::try_from(difference.as_millis()).unwrap_or(i64::MAX)
+            } else {
+                0
+            }
         };
         match self.at(now) {
             None => 0,

@@ -136,9 +136,10 @@ impl Flow {
 
     /// Returns the recent work, which is none if the reports have stopped.
     pub fn work(&self, now: Duration) -> Work {
-        match now.saturating_sub(self.heard_at) <= DECAY_DELAY {
-            true => self.work,
-            false => Work::default(),
+        if now.saturating_sub(self.heard_at) <= DECAY_DELAY {
+            self.work
+        } else {
+            Work::default()
         }
     }
 

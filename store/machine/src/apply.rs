@@ -69,15 +69,21 @@ impl StateMachine for StoreMachine {
             key: space::display_key(key),
             region: Arc::clone(region),
         };
-        let inside = |key: &Bytes| match space::contains(region, key) {
-            true => Ok(()),
-            false => Err(outside(key)),
+        let inside = |key: &Bytes| {
+            if space::contains(region, key) {
+                Ok(())
+            } else {
+                Err(outside(key))
+            }
         };
-        let plain = |stored: &Bytes| match StoredValue::is_plain(stored) {
-            true => Ok(()),
-            false => Err(Refusal::Malformed {
-                problem: "a value is not in its stored form without expiry",
-            }),
+        let plain = |stored: &Bytes| {
+            if StoredValue::is_plain(stored) {
+                Ok(())
+            } else {
+                Err(Refusal::Malformed {
+                    problem: "a value is not in its stored form without expiry",
+                })
+            }
         };
         let fine = |write: &Write| inside(&write.key).and_then(|()| plain(&write.stored));
         match &command.operation {

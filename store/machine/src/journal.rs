@@ -51,9 +51,10 @@ impl Records {
 
     /// Returns the next mark with its stored record, or `None` at the journal's end.
     pub fn advance(&mut self) -> Result<Option<(Mark, Bytes)>, ViewError> {
-        match self.0.next()? {
-            true => Ok(Some((mark_of(self.0.key())?, self.0.value()))),
-            false => Ok(None),
+        if self.0.next()? {
+            Ok(Some((mark_of(self.0.key())?, self.0.value())))
+        } else {
+            Ok(None)
         }
     }
 }

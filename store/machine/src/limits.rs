@@ -159,9 +159,10 @@ pub fn scan_keys_max(limit: u32) -> usize {
 
 /// Refuses the result of a scan that [`scan_keys_max`] may have cut short.
 pub fn check_scan(limit: u32, found: usize) -> Result<(), RequestError> {
-    match found.min(limit as usize) > SCAN_KEYS_MAX {
-        true => Err(RequestError::ScanTooLong),
-        false => Ok(()),
+    if found.min(limit as usize) > SCAN_KEYS_MAX {
+        Err(RequestError::ScanTooLong)
+    } else {
+        Ok(())
     }
 }
 

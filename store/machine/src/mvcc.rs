@@ -48,9 +48,10 @@ impl KeyRange {
 impl View<'_> {
     /// Refuses a version below the safe point, whose data may have been collected.
     pub fn check_version(&self, version: Timestamp) -> Result<(), ViewError> {
-        match version < self.machine_state()?.safe_point {
-            true => Err(ViewError::BelowSafePoint),
-            false => Ok(()),
+        if version < self.machine_state()?.safe_point {
+            Err(ViewError::BelowSafePoint)
+        } else {
+            Ok(())
         }
     }
 

@@ -144,11 +144,12 @@ impl Parent {
         let is_plain = name
             .bytes()
             .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
-        match is_plain && (1..=64).contains(&name.len()) {
-            true => Ok(self.data_dir.join("clones").join(name)),
-            false => Err(Failure::configuration(
+        if is_plain && (1..=64).contains(&name.len()) {
+            Ok(self.data_dir.join("clones").join(name))
+        } else {
+            Err(Failure::configuration(
                 "the name of a clone must have 1 to 64 letters, digits, `-` and `_`",
-            )),
+            ))
         }
     }
 

@@ -67,9 +67,10 @@ impl Health {
 
 impl IntoResponse for Health {
     fn into_response(self) -> Response {
-        let code = match self.healthy {
-            true => StatusCode::OK,
-            false => StatusCode::SERVICE_UNAVAILABLE,
+        let code = if self.healthy {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
         };
         (code, axum::Json(self)).into_response()
     }
@@ -126,9 +127,10 @@ impl Probes {
     }
 
     fn status(&self) -> HealthCheckResponse {
-        let status = match self.readiness().healthy {
-            true => ServingStatus::Serving,
-            false => ServingStatus::NotServing,
+        let status = if self.readiness().healthy {
+            ServingStatus::Serving
+        } else {
+            ServingStatus::NotServing
         };
         HealthCheckResponse {
             status: status.into(),
@@ -144,9 +146,10 @@ impl health_server::Health for Probes {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<tonic::Response<HealthCheckResponse>, Status> {
-        match request.get_ref().service.is_empty() {
-            true => Ok(self.status().into()),
-            false => Err(Status::not_found("service not registered")),
+        if request.get_ref().service.is_empty() {
+            Ok(self.status().into())
+        } else {
+            Err(Status::not_found("service not registered"))
         }
     }
 

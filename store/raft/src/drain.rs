@@ -112,9 +112,10 @@ impl Raft {
     /// driver.
     fn drain_committed(&mut self, entries: &mut Vec<Entry>) {
         let from = self.log.applying().next();
-        let durable = match planted(Mutant::OwnEntryBeforeFsync) {
-            true => self.log.last().index,
-            false => self.persistence.durable(),
+        let durable = if planted(Mutant::OwnEntryBeforeFsync) {
+            self.log.last().index
+        } else {
+            self.persistence.durable()
         };
         let upto = self.log.commit().min(durable);
         if from > upto || self.installing.is_some() {

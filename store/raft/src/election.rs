@@ -43,12 +43,13 @@ impl Raft {
             Duration::ZERO
         };
         // The end of a bond is unknown. This is the time after which asking again is worthwhile.
-        let by_bond = match self.bond.is_some()
+        let by_bond = if self.bond.is_some()
             && !planted(Mutant::BondIgnored)
             && !planted(Mutant::PromiseBroken)
         {
-            true => self.config.vote_hold / 2,
-            false => Duration::ZERO,
+            self.config.vote_hold / 2
+        } else {
+            Duration::ZERO
         };
         let bound = by_restart
             .max(by_birth)

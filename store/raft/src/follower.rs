@@ -141,9 +141,10 @@ impl Raft {
                 SendTiming::No,
             )
         } else {
-            let wait = match planted(Mutant::AckBeforeFsync) {
-                true => SendTiming::No,
-                false => SendTiming::Persist,
+            let wait = if planted(Mutant::AckBeforeFsync) {
+                SendTiming::No
+            } else {
+                SendTiming::Persist
             };
             (
                 AppendOutcome::Accepted {

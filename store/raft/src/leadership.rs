@@ -203,9 +203,10 @@ impl Leadership {
 
     /// Queues a read that arrived at commit index `commit`. The caller has checked the limit.
     pub(crate) fn push_read(&mut self, id: ReadId, commit: LogIndex) {
-        let needed = match planted(Mutant::ReadIndexReused) {
-            true => self.confirmed.seq,
-            false => self.seq.next(),
+        let needed = if planted(Mutant::ReadIndexReused) {
+            self.confirmed.seq
+        } else {
+            self.seq.next()
         };
         if self
             .reads
@@ -216,9 +217,10 @@ impl Leadership {
                 progress.heartbeat_due = true;
             }
         }
-        let index = match planted(Mutant::ReadIndexBeforeOwnCommit) {
-            true => commit,
-            false => commit.max(self.term_start),
+        let index = if planted(Mutant::ReadIndexBeforeOwnCommit) {
+            commit
+        } else {
+            commit.max(self.term_start)
         };
         self.reads.push_back(PendingRead {
             id,

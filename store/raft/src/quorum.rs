@@ -81,9 +81,10 @@ fn majority_value<T: Ord + Copy>(
     voters: &BTreeSet<PeerId>,
     value: impl Fn(PeerId) -> T,
 ) -> Option<T> {
-    let majority = match planted(Mutant::HalfIsEnough) {
-        true => voters.len().div_ceil(2),
-        false => voters.len() / 2 + 1,
+    let majority = if planted(Mutant::HalfIsEnough) {
+        voters.len().div_ceil(2)
+    } else {
+        voters.len() / 2 + 1
     };
     let reached = |least: T| voters.iter().filter(|peer| value(**peer) >= least).count();
     voters

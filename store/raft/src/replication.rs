@@ -94,9 +94,10 @@ impl Raft {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
         };
-        let own = match planted(Mutant::OwnEntryBeforeFsync) {
-            true => self.log.last().index,
-            false => self.persistence.durable(),
+        let own = if planted(Mutant::OwnEntryBeforeFsync) {
+            self.log.last().index
+        } else {
+            self.persistence.durable()
         };
         let id = self.config.id;
         let durable = |peer: PeerId| match lead.progress.get(&peer) {

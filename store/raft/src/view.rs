@@ -24,9 +24,10 @@ impl Raft {
         {
             return None;
         }
-        let drift = match planted(Mutant::LeaseWithoutDrift) {
-            true => 0,
-            false => self.config.drift_percent,
+        let drift = if planted(Mutant::LeaseWithoutDrift) {
+            0
+        } else {
+            self.config.drift_percent
         };
         let length = self.round_hold * (100 - drift) / (100 + drift);
         Some(Lease {

@@ -170,9 +170,10 @@ async fn exchange<'a>(
         }
     }
     let (bytes_max, time_max) =
-        match connection.ahead.has_overflowed && connection.unauthenticated_bytes.is_none() {
-            false => (DRAIN_BYTES_MAX, DRAIN_TIME_MAX),
-            true => (READ_AHEAD_BYTES_MAX, MEMORY_WAIT_MAX),
+        if connection.ahead.has_overflowed && connection.unauthenticated_bytes.is_none() {
+            (READ_AHEAD_BYTES_MAX, MEMORY_WAIT_MAX)
+        } else {
+            (DRAIN_BYTES_MAX, DRAIN_TIME_MAX)
         };
     drop(connection);
     close(stream, bytes_max, time_max).await;

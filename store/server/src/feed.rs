@@ -149,9 +149,10 @@ impl FeedService {
             Family::Raw => tinykv_access::Family::Raw,
             Family::Transactional => tinykv_access::Family::Transactional,
         };
-        let checked = match planted(Mutant::FirstKeyGranted) {
-            false => session.check_range(Level::Read, family, &span.start, &span.end),
-            true => session.check_keys(Level::Read, family, [&span.start]),
+        let checked = if planted(Mutant::FirstKeyGranted) {
+            session.check_keys(Level::Read, family, [&span.start])
+        } else {
+            session.check_range(Level::Read, family, &span.start, &span.end)
         };
         let denial = session.record_denial(ReadFeedRequest::NAME, checked.err()?);
         Some(end_response(Reason::Denied, denial.to_string()))
@@ -165,9 +166,10 @@ impl FeedService {
     ) -> Result<ReadFeedResponse, ServeError> {
         let cluster = &self.shared.cluster;
         if let Err(refused) = cluster.require(FEEDS_FROM) {
-            return match cluster.knows_version() {
-                true => Ok(end_response(Reason::NotUpgraded, refused.to_string())),
-                false => Err(busy("the store does not know the cluster version yet")),
+            return if cluster.knows_version() {
+                Ok(end_response(Reason::NotUpgraded, refused.to_string()))
+            } else {
+                Err(busy("the store does not know the cluster version yet"))
             };
         }
         let limits = self

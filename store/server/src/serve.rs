@@ -250,9 +250,10 @@ impl Calls {
         if ![0, self.shared.cluster.id].contains(&cluster) && !planted(Mutant::ClusterUnchecked) {
             return Err(RegionError::OtherCluster { asked });
         }
-        match [StoreId(0), here].contains(&asked) {
-            true => Ok(()),
-            false => Err(RegionError::StoreNotMatch { asked, here }),
+        if [StoreId(0), here].contains(&asked) {
+            Ok(())
+        } else {
+            Err(RegionError::StoreNotMatch { asked, here })
         }
     }
 

@@ -137,9 +137,10 @@ impl call::Call for RawUnitsRequest {
                     call.waiter = None;
                     call.id.nonce = caller_scoped_nonce(user, call.id.nonce);
                 }
-                let to = match call.may_write() || call.is_repeated || call.waiter.is_some() {
-                    true => to,
-                    false => to.at_any_replica(self.context.as_ref()),
+                let to = if call.may_write() || call.is_repeated || call.waiter.is_some() {
+                    to
+                } else {
+                    to.at_any_replica(self.context.as_ref())
                 };
                 match units.execute(to, Arc::new(call)).await {
                     // The deadline is only that of one copy, so missing it must not end the call.

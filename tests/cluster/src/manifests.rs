@@ -77,9 +77,10 @@ pub async fn install_with_tls(binary: &Path, network: &mut Network) -> Outcome {
         .await?;
     check_commands(release.container(Node::Placement(0))).await?;
     let stores = until(async || release.container(Node::Store(0)).ctl("store list")).await?;
-    match (0..3).all(|it| stores.contains(&format!("host=node-{it},zone=z{it}"))) {
-        true => Ok(()),
-        false => Err(format!("the stores lack their labels:\n{stores}").into()),
+    if (0..3).all(|it| stores.contains(&format!("host=node-{it},zone=z{it}"))) {
+        Ok(())
+    } else {
+        Err(format!("the stores lack their labels:\n{stores}").into())
     }
 }
 

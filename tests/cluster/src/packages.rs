@@ -35,11 +35,10 @@ impl Packages {
             let room = most.saturating_sub(packages.stanzas.len());
             packages.stanzas.extend(stanzas(&list).take(room));
         }
-        match packages.stanzas.is_empty() {
-            true => {
-                Err("apt has no lists of packages here; apt-get update fetches them".to_owned())
-            }
-            false => Ok(packages),
+        if packages.stanzas.is_empty() {
+            Err("apt has no lists of packages here; apt-get update fetches them".to_owned())
+        } else {
+            Ok(packages)
         }
     }
 
@@ -129,12 +128,13 @@ fn read(list: &Path) -> Result<String, String> {
 fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(arguments).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(format!(
             "{program}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
-        )),
+        ))
     }
 }
 

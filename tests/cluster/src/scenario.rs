@@ -102,8 +102,9 @@ pub async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
     let ended = tokio::time::timeout(STOP_TIMEOUT, cluster.wait_for_exit(node)).await;
     let ended = ended.map_err(|_| format!("it did not stop within {STOP_TIMEOUT:?}"))?;
     let status = ended.map_err(|error| error.to_string())?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(format!("it ended with {status}")),
+    if status.success() {
+        Ok(())
+    } else {
+        Err(format!("it ended with {status}"))
     }
 }

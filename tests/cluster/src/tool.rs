@@ -32,14 +32,15 @@ pub(crate) fn run_with_input(
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output().map_err(failed)?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(format!(
             "{} ended with {}: {}",
             shown(),
             output.status,
             String::from_utf8_lossy(&output.stderr).trim()
-        )),
+        ))
     }
 }
 

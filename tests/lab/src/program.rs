@@ -14,12 +14,13 @@ use crate::ledger;
 pub(crate) fn ctl() -> Result<PathBuf, String> {
     let lab = std::env::current_exe().map_err(|error| error.to_string())?;
     let ctl = lab.with_file_name("tinykv-ctl");
-    match ctl.exists() {
-        true => Ok(ctl),
-        false => Err(format!(
+    if ctl.exists() {
+        Ok(ctl)
+    } else {
+        Err(format!(
             "{} is missing; build both programs with `-p tinykv-ctl -p tinykv-lab`",
             ctl.display()
-        )),
+        ))
     }
 }
 
@@ -79,8 +80,9 @@ pub(crate) fn report_results<T: Serialize>(
 /// # Errors
 /// The bound does not hold.
 pub(crate) fn require(holds: bool, bound: &str) -> Result<(), String> {
-    match holds {
-        true => Ok(()),
-        false => Err(format!("this bound was missed: {bound}")),
+    if holds {
+        Ok(())
+    } else {
+        Err(format!("this bound was missed: {bound}"))
     }
 }

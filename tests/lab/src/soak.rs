@@ -81,8 +81,9 @@ fn run(args: &Args) -> Outcome<()> {
     };
     println!("{:#}", findings.measurements);
     ledger::append_if_asked(kind, &findings.measurements)?;
-    match findings.missed_targets.is_empty() {
-        true => Ok(()),
-        false => Err(format!("not kept: {}", findings.missed_targets.join("; ")).into()),
+    if findings.missed_targets.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("not kept: {}", findings.missed_targets.join("; ")).into())
     }
 }

@@ -88,9 +88,10 @@ impl Addresses {
     ) {
         let old = self.of(store).to_owned();
         if self.listeners.get(&old) == Some(&Listener::Own(store)) {
-            match random.chance(3) {
-                true => self.listeners.remove(&old),
-                false => self.listeners.insert(old, Listener::Foreign(store)),
+            if random.chance(3) {
+                self.listeners.remove(&old)
+            } else {
+                self.listeners.insert(old, Listener::Foreign(store))
             };
         }
         self.moves += 1;

@@ -355,9 +355,10 @@ impl Context {
 
     /// Returns the delays of the copies of a message that is sent only after an accepted hello.
     fn send_connected(&mut self, from: StoreId, to: StoreId) -> Vec<Duration> {
-        match self.addresses.route(from, to) == Some(Listener::Own(to)) {
-            true => self.network.send(from.0, to.0, &mut self.random),
-            false => Vec::new(),
+        if self.addresses.route(from, to) == Some(Listener::Own(to)) {
+            self.network.send(from.0, to.0, &mut self.random)
+        } else {
+            Vec::new()
         }
     }
 

@@ -347,9 +347,10 @@ impl Plan {
     fn cut(&mut self) -> Cut {
         // Favour single broken links. They are the hardest case, because no other process notices
         // them.
-        let cuts: &[Cut] = match self.random.chance(3) {
-            true => &[Cut::Link, Cut::LinkOneWay],
-            false => &Cut::ALL,
+        let cuts: &[Cut] = if self.random.chance(3) {
+            &[Cut::Link, Cut::LinkOneWay]
+        } else {
+            &Cut::ALL
         };
         self.random.pick(cuts).copied().unwrap_or(Cut::Isolate)
     }

@@ -229,9 +229,10 @@ impl<S: StateMachine> Host<S> {
                 clock,
                 paused_until: Duration::ZERO,
                 sync_time: Duration::from_micros(random.between(100, 3_000)),
-                late_notice_one_in: match random.chance(2) {
-                    true => random.between(2, 20),
-                    false => 0,
+                late_notice_one_in: if random.chance(2) {
+                    random.between(2, 20)
+                } else {
+                    0
                 },
                 crash_mode: CrashMode::DropUnsynced,
                 fails_in_joint: random.chance(2),

@@ -102,9 +102,10 @@ impl Search<'_> {
         let (mut passes, mut fails) = (None, self.faults_due);
         while fails > passes.map_or(0, |passes: u64| passes + 1) {
             let middle = passes.map_or(0, |passes| passes + 1).midpoint(fails - 1);
-            match self.attempt(|setup| setup.faults = Some(middle)) {
-                true => fails = middle,
-                false => passes = Some(middle),
+            if self.attempt(|setup| setup.faults = Some(middle)) {
+                fails = middle;
+            } else {
+                passes = Some(middle);
             }
         }
     }
@@ -114,9 +115,10 @@ impl Search<'_> {
         let (mut passes, mut fails) = (0, whole);
         while fails - passes > 50 {
             let middle = passes.midpoint(fails);
-            match self.attempt(|setup| setup.phase_ms = Some(middle)) {
-                true => fails = middle,
-                false => passes = middle,
+            if self.attempt(|setup| setup.phase_ms = Some(middle)) {
+                fails = middle;
+            } else {
+                passes = middle;
             }
         }
     }

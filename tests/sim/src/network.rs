@@ -55,9 +55,12 @@ impl Conditions {
     /// Chooses random network conditions. Each kind of fault is enabled in some seeds and disabled
     /// in others.
     pub fn generate(random: &mut Prng) -> Conditions {
-        let mut some = |least: u64, most: u64| match random.chance(2) {
-            true => random.between(least, most),
-            false => 0,
+        let mut some = |least: u64, most: u64| {
+            if random.chance(2) {
+                random.between(least, most)
+            } else {
+                0
+            }
         };
         let (loss_one_in, double_one_in, late_one_in) = (some(5, 200), some(5, 200), some(5, 100));
         let (replay_one_in, garble_one_in) = (some(20, 400), some(20, 400));
@@ -287,9 +290,10 @@ impl Network {
         if !random.chance(late_one_in) {
             return delay;
         }
-        match random.chance(4) {
-            true => Duration::from_millis(random.between(100, 2_000)),
-            false => delay * random.between(2, 10) as u32,
+        if random.chance(4) {
+            Duration::from_millis(random.between(100, 2_000))
+        } else {
+            delay * random.between(2, 10) as u32
         }
     }
 }

@@ -111,9 +111,10 @@ impl Store {
             proposed.map_err(HostError::Violation)?;
             self.writes.insert(waiter, mark);
         }
-        match self.host.computer.env.is_stopped() {
-            true => Err(HostError::Crashed),
-            false => Ok(()),
+        if self.host.computer.env.is_stopped() {
+            Err(HostError::Crashed)
+        } else {
+            Ok(())
         }
     }
 
@@ -271,9 +272,10 @@ impl Process for Store {
         let running = self.host.running.as_ref();
         self.life = running.map(|it| RunningStore::new(&self.host, it, &self.link, context));
         context.after(CHECK_INTERVAL, self.host.id, self.host.life, Work::Report);
-        match self.is_bootstrapped {
-            true => self.join(context),
-            false => self.run_until_blocked(context),
+        if self.is_bootstrapped {
+            self.join(context)
+        } else {
+            self.run_until_blocked(context)
         }
     }
 

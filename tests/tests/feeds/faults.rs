@@ -75,9 +75,10 @@ impl Rounds {
             Vec::from_iter(KEYS.into_iter().flat_map(of_key))
         };
         for (round, position) in &self.positions {
-            let mut resumed = match position.is_transactional() {
-                true => site.txn.resume(position).await?,
-                false => site.raw.resume(position).await?,
+            let mut resumed = if position.is_transactional() {
+                site.txn.resume(position).await?
+            } else {
+                site.raw.resume(position).await?
             };
             receive(&mut resumed, &after(*round)).await?;
         }

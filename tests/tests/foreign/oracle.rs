@@ -354,9 +354,10 @@ fn compare(
         let mut batch = Vec::new();
         let mut bytes = Vec::new();
         while batch.len() < AT_ONCE {
-            let words = match must_begin {
-                true => vec!["MULTI".to_owned()],
-                false => draw.command(),
+            let words = if must_begin {
+                vec!["MULTI".to_owned()]
+            } else {
+                draw.command()
             };
             // Setting a watched key to its current value counts as a change in Redis, but not in
             // TinyKV.

@@ -319,9 +319,10 @@ fn watches(servers: &mut [Connection]) -> io::Result<()> {
         second.call(meanwhile)?;
         assert_eq!(first.call(&["MULTI"])?, Answer::ok());
         first.call(&["SET", "w2", "x"])?;
-        let expected = match done {
-            true => Answer::Array(vec![Answer::ok()]),
-            false => Answer::Null,
+        let expected = if done {
+            Answer::Array(vec![Answer::ok()])
+        } else {
+            Answer::Null
         };
         assert_eq!(first.call(&["EXEC"])?, expected, "{meanwhile:?}");
         assert_eq!(first.call(&["DEL", "w2"])?, Answer::Integer(done.into()));

@@ -38,13 +38,14 @@ fn keys_and_functions_are_exported_to_redis() {
         );
     }
     let few = format!("export --prefix few: --yes --file {url}");
-    match redis
+    if redis
         .call(&["HTTL"])
         .expect("a reply")
         .is_error("ERR unknown")
     {
-        true => cluster.assert_refused(&few, "`few:hash` of database 0: the expiry of fields"),
-        false => drop(cluster.json(&few)),
+        cluster.assert_refused(&few, "`few:hash` of database 0: the expiry of fields")
+    } else {
+        drop(cluster.json(&few))
     }
     let entries = "XRANGE few:stream - +; XREVRANGE few:stream + -";
     assert_eq!(run(&mut redis, entries), run(&mut tinykv, entries));

@@ -104,9 +104,10 @@ async fn each_command_is_served_or_refused_as_the_table_says() {
             .map(|row| row.1)
             .collect::<Vec<_>>()
             .join("; ");
-        let rows = match caller.login.is_some() && caller.rank == Stranger {
-            true => vec![(User, &*all), (Stranger, "reset")],
-            false => rows().collect(),
+        let rows = if caller.login.is_some() && caller.rank == Stranger {
+            vec![(User, &*all), (Stranger, "reset")]
+        } else {
+            rows().collect()
         };
         for (need, row) in rows {
             let commands = row

@@ -197,9 +197,10 @@ impl Placement for Member {
         let error = forgotten.then_some("there is no operator 12");
         Ok(Response::new(placement::ListOperatorsResponse {
             header: header(error),
-            operators: match forgotten {
-                true => Vec::new(),
-                false => vec![operator(world.looks, world.ending)],
+            operators: if forgotten {
+                Vec::new()
+            } else {
+                vec![operator(world.looks, world.ending)]
             },
             ..placement::ListOperatorsResponse::default()
         }))

@@ -116,9 +116,10 @@ impl Updater {
         state.contents.remove_expired(state.clock.at(now));
         state.current_at = state.current_at.max(watcher.confirmed_at());
         let bytes_max = self.bytes_max;
-        match state.contents.bytes() <= bytes_max {
-            true => Ok(()),
-            false => Err(WatchError::CacheFull { bytes_max }),
+        if state.contents.bytes() <= bytes_max {
+            Ok(())
+        } else {
+            Err(WatchError::CacheFull { bytes_max })
         }
     }
 }

@@ -96,9 +96,10 @@ impl Server {
     pub(super) fn check_empty(&mut self) -> Result<(), Failure> {
         let info = self.connection.info("keyspace")?;
         let mut wanted = (0..).map_while(Database::new).filter(|it| self.wants(*it));
-        match info.0.is_empty() || wanted.any(|it| info.field(&format!("db{it}")).is_some()) {
-            true => Err(Failure::Refused(NOT_EMPTY.to_owned())),
-            false => Ok(()),
+        if info.0.is_empty() || wanted.any(|it| info.field(&format!("db{it}")).is_some()) {
+            Err(Failure::Refused(NOT_EMPTY.to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -150,9 +151,10 @@ impl Server {
                 self.address
             )),
         }
-        match problems.is_empty() {
-            true => Ok(()),
-            false => Err(Failure::Refused(problems.join("\n"))),
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::Refused(problems.join("\n")))
         }
     }
 
@@ -175,9 +177,10 @@ impl Server {
         let [_, dump, _] = self.connection.call(&[b"EXEC"])?.tuple()?;
         let dump = dump.bytes()?;
         let minimal = [&value[value.len() - 16..], b"\x7f\xff"].concat();
-        Ok(match dump.windows(minimal.len()).any(|it| it == minimal) {
-            true => LengthForm::Minimal,
-            false => LengthForm::Padded,
+        Ok(if dump.windows(minimal.len()).any(|it| it == minimal) {
+            LengthForm::Minimal
+        } else {
+            LengthForm::Padded
         })
     }
 

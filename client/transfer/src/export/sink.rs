@@ -58,9 +58,10 @@ impl Sink {
                 replace,
             } => {
                 file.as_file().sync_all()?;
-                let named = match replace {
-                    true => file.persist(&path),
-                    false => file.persist_noclobber(&path),
+                let named = if replace {
+                    file.persist(&path)
+                } else {
+                    file.persist_noclobber(&path)
                 };
                 match named {
                     Ok(_) => sync_parent_dir(&path),

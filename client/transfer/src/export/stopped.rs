@@ -220,8 +220,9 @@ pub(super) fn print_summary(
             );
         }
     }
-    match summary.damage.is_empty() && summary.exported.damaged_collections == 0 {
-        true => Ok(()),
-        false => Err(Failure::Quiet),
+    if summary.damage.is_empty() && summary.exported.damaged_collections == 0 {
+        Ok(())
+    } else {
+        Err(Failure::Quiet)
     }
 }

@@ -100,9 +100,10 @@ impl Follow<'_> {
         let source = |failure| self.address.attribute(failure);
         self.check_source().map_err(source)?;
         let mut checkpoint = Checkpoint::new(Client::new(self.global));
-        let stored = match self.replaces {
-            true => None,
-            false => checkpoint.take_over().await?,
+        let stored = if self.replaces {
+            None
+        } else {
+            checkpoint.take_over().await?
         };
         if stored.is_none() && !self.replaces && checkpoint.has_keys().await? {
             return Err(Failure::Refused(format!(
@@ -289,11 +290,12 @@ impl Follower<'_> {
                 self.maybe_print(self.status.within_round())?;
             }
         }
-        match self.position.offset == offset {
-            true => Ok(has_writes),
-            false => Err(address.attribute(Failure::Refused(
+        if self.position.offset == offset {
+            Ok(has_writes)
+        } else {
+            Err(address.attribute(Failure::Refused(
                 "its offset does not match its stream".to_owned(),
-            ))),
+            )))
         }
     }
 

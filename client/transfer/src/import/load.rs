@@ -153,9 +153,10 @@ impl Uploads {
             write_legacy(client, key, chunk.clone()).await?;
         }
         upload.end = chunk.end();
-        match chunk.is_last {
-            true => self.0.lock().remove(key),
-            false => self.0.lock().insert(key.clone(), upload),
+        if chunk.is_last {
+            self.0.lock().remove(key)
+        } else {
+            self.0.lock().insert(key.clone(), upload)
         };
         Ok(())
     }

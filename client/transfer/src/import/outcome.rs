@@ -55,13 +55,15 @@ impl BatchOutcome {
     pub(super) fn on_load_failed(&mut self, keys: BTreeSet<Bytes>, error: SendError) {
         let is_undetermined = matches!(error, SendError::Undetermined(_));
         // Only undetermined keys are resent, and they stay so.
-        match is_undetermined || self.resent > 0 {
-            true => self.undetermined.extend(keys),
-            false => self.not_written.extend(keys),
+        if is_undetermined || self.resent > 0 {
+            self.undetermined.extend(keys)
+        } else {
+            self.not_written.extend(keys)
         }
-        match is_undetermined {
-            true => self.undetermined_error = Some(error.to_string()),
-            false => self.refused = Some(error.into()),
+        if is_undetermined {
+            self.undetermined_error = Some(error.to_string());
+        } else {
+            self.refused = Some(error.into());
         }
     }
 

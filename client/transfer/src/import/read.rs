@@ -172,9 +172,10 @@ fn read(
                     )))?;
                 }
                 send(ReaderEvent::Problem(problem))?;
-                return match plan.continues_on_error {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
+                return if plan.continues_on_error {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 };
             }
         }

@@ -138,9 +138,10 @@ impl Server {
         names: Vec<Bytes>,
         output: &mut Output<'_>,
     ) -> Result<Vec<Key>, Failure> {
-        let (expiry, base_ms): (&[u8], _) = match self.has_expiry_times {
-            true => (b"PEXPIRETIME", 0),
-            false => (b"PTTL", UtcTime::now().ms),
+        let (expiry, base_ms): (&[u8], _) = if self.has_expiry_times {
+            (b"PEXPIRETIME", 0)
+        } else {
+            (b"PTTL", UtcTime::now().ms)
         };
         for name in &names {
             self.pipeline.send(&[b"TYPE", name]);

@@ -30,9 +30,10 @@ impl Source {
         if metadata.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        let start = match metadata.is_file() {
-            true => Some(file.stream_position()?),
-            false => None,
+        let start = if metadata.is_file() {
+            Some(file.stream_position()?)
+        } else {
+            None
         };
         let is_text = |start: &u64| {
             let mut magic = [0; 4];

@@ -27,9 +27,12 @@ async fn a_batch_query_matches_single_lookups() {
 
     let (_, regions) = placement.bootstrap().await;
     for plain in [false, true] {
-        let key = |text: &[u8]| match plain {
-            true => text.to_vec(),
-            false => memcomparable::encode(text),
+        let key = |text: &[u8]| {
+            if plain {
+                text.to_vec()
+            } else {
+                memcomparable::encode(text)
+            }
         };
         let keys: Vec<bytes::Bytes> = [&b"a"[..], b"r", b"s", b"x", b"x\0\0\0zz", b"z", &[0xFF; 9]]
             .into_iter()

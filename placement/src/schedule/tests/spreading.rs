@@ -108,9 +108,10 @@ impl Model {
         let mut costs = vec![0.0; self.cluster.view.stores.len()];
         for known in self.cluster.view.regions.values() {
             for peer in known.voters() {
-                let cost = match known.leader == Some(peer) {
-                    true => 1.0 + 4.0 * self.workload.writes,
-                    false => 2.3 * self.workload.writes,
+                let cost = if known.leader == Some(peer) {
+                    1.0 + 4.0 * self.workload.writes
+                } else {
+                    2.3 * self.workload.writes
                 };
                 costs[peer.store.0 as usize - 1] += cost * self.share(&known.region).1;
             }

@@ -172,9 +172,10 @@ impl State {
             ),
             None => (allowed.count(), String::new()),
         };
-        let labels = match rule.required.is_empty() {
-            true => String::new(),
-            false => format!(" with {}", rule.required),
+        let labels = if rule.required.is_empty() {
+            String::new()
+        } else {
+            format!(" with {}", rule.required)
         };
         (found < wanted)
             .then(|| format!("there are {found} of {wanted} needed stores{labels}{apart}"))
@@ -199,18 +200,19 @@ impl State {
 }
 
 fn check_undivided(rule: &PlacementRule, kept: &Bytes) -> Result<(), Refusal> {
-    match rule
+    if rule
         .ranges()
         .iter()
         .flatten()
         .any(|bound| bound.starts_with(kept) && bound != kept)
     {
-        true => refuse(format!(
+        refuse(format!(
             "{} needs a split among the keys of `{}`, which `region keep` forbids",
             rule.name(),
             kept.escape_ascii()
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

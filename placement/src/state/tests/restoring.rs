@@ -45,9 +45,10 @@ fn command() -> impl Strategy<Value = Command> {
         1 => (1_000..1_005_u64).prop_map(|id| Command::AdmitLeaders { store: StoreId(id) }),
         1 => ("[a-c]{0,2}", any::<bool>()).prop_map(|(prefix, keep)| {
             let prefix = Bytes::from(prefix);
-            match keep {
-                true => Command::KeepPrefix { prefix },
-                false => Command::ReleasePrefix { prefix },
+            if keep {
+                Command::KeepPrefix { prefix }
+            } else {
+                Command::ReleasePrefix { prefix }
             }
         }),
         1 => (1_000..1_005_u64).prop_map(|id| Command::ForgetStore { store: StoreId(id) }),

@@ -93,9 +93,10 @@ impl Env for OsEnv {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let path = match path.as_os_str().is_empty() {
-            true => Path::new("."),
-            false => path,
+        let path = if path.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            path
         };
         let dir = fs::File::open(path).map_err(|e| failed_call(Call::OpenDir, path, &e))?;
         dir.sync_all()

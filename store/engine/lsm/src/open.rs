@@ -75,9 +75,10 @@ pub(crate) fn open(
     }
     let number = state.next_file.max(first_free_number(&entries));
     state.next_file = number + 1;
-    let last_sequence = match planted(Mutant::SequenceRestarts) {
-        true => 0,
-        false => state.last_sequence,
+    let last_sequence = if planted(Mutant::SequenceRestarts) {
+        0
+    } else {
+        state.last_sequence
     };
     let mut applied = state.applied.clone();
     if planted(Mutant::AppliedTwice) {

@@ -95,9 +95,10 @@ impl SkipList {
     /// be inserted.
     pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Option<Entry<'_>> {
         let mut place = self.index.candidate(user)?;
-        let steps = match self.is_index_unordered.load(Memory::Relaxed) {
-            true => 0,
-            false => CHAIN_STEPS_MAX,
+        let steps = if self.is_index_unordered.load(Memory::Relaxed) {
+            0
+        } else {
+            CHAIN_STEPS_MAX
         };
         for _ in 0..steps {
             if key::user_key(place.key()) == user && key::sequence(place.key()) <= sequence {

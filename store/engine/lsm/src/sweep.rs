@@ -166,9 +166,10 @@ pub(crate) fn begin_if_due(inner: &Inner) {
         range: skipped.range,
         started_at: begun,
         sequence: inner.visible.load(Ordering::Acquire),
-        filter_before: match skipped.has_garbage {
-            true => inner.next_file.load(Ordering::Relaxed),
-            false => 0,
+        filter_before: if skipped.has_garbage {
+            inner.next_file.load(Ordering::Relaxed)
+        } else {
+            0
         },
     });
     drop(state);

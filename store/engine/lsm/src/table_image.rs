@@ -68,11 +68,12 @@ impl TableImage {
             table.tag(),
             table.properties(),
         ));
-        match table.properties().external && meta.entries > 0 {
-            true => Ok(TableImage { bytes, meta }),
-            false => Err(LsmError::invalid(
+        if table.properties().external && meta.entries > 0 {
+            Ok(TableImage { bytes, meta })
+        } else {
+            Err(LsmError::invalid(
                 "the table is empty, or not made for ingest",
-            )),
+            ))
         }
     }
 

@@ -62,9 +62,10 @@ impl Lsm {
             self.examine_table(file)?;
             (has_more, findings.bytes) = (false, file.meta().size);
         }
-        (cursor.table, cursor.partition) = match has_more {
-            true => (number, partition + 1),
-            false => (number + 1, 0),
+        (cursor.table, cursor.partition) = if has_more {
+            (number, partition + 1)
+        } else {
+            (number + 1, 0)
         };
         Ok(Some(findings.bytes))
     }

@@ -102,9 +102,10 @@ impl Worker<'_> {
                 }
             }
         }
-        let durability = match self.random.chance(20) {
-            true => Durability::Synced,
-            false => Durability::Buffered,
+        let durability = if self.random.chance(20) {
+            Durability::Synced
+        } else {
+            Durability::Buffered
         };
         self.store.write(batch, durability).expect("write");
     }

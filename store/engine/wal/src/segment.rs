@@ -339,9 +339,12 @@ pub(crate) fn write_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
         // space.
         env.create(&path)
             .and_then(|file| file.sync_data())
-            .or_else(|_| match env.exists(&path)? {
-                true => Ok(()),
-                false => env.hard_link(&dir.join(IDENTITY_FILE), &path),
+            .or_else(|_| {
+                if env.exists(&path)? {
+                    Ok(())
+                } else {
+                    env.hard_link(&dir.join(IDENTITY_FILE), &path)
+                }
             })?;
     }
     env.sync_dir(dir)

@@ -471,11 +471,12 @@ impl Input {
     }
 
     fn expiry(&mut self) -> Result<NewExpiry, CommandError> {
-        match self.tag()? {
-            true => Ok(NewExpiry::Kept),
-            false => Ok(NewExpiry::After {
+        if self.tag()? {
+            Ok(NewExpiry::Kept)
+        } else {
+            Ok(NewExpiry::After {
                 ttl_ms: self.u64()?,
-            }),
+            })
         }
     }
 
@@ -493,9 +494,10 @@ impl Input {
     }
 
     fn optional(&mut self) -> Result<Option<Bytes>, CommandError> {
-        match self.tag()? {
-            true => self.bytes().map(Some),
-            false => Ok(None),
+        if self.tag()? {
+            self.bytes().map(Some)
+        } else {
+            Ok(None)
         }
     }
 

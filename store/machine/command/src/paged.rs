@@ -41,9 +41,10 @@ impl PagedString {
     /// Returns the pages that hold a range of bytes, in order.
     pub fn pages_of(self, bytes: Range<usize>) -> impl ExactSizeIterator<Item = PageId> {
         let page_bytes = self.page_bytes.get() as usize;
-        let numbers = match bytes.is_empty() {
-            true => 0..0,
-            false => bytes.start / page_bytes..bytes.end.div_ceil(page_bytes),
+        let numbers = if bytes.is_empty() {
+            0..0
+        } else {
+            bytes.start / page_bytes..bytes.end.div_ceil(page_bytes)
         };
         numbers.map(move |number| PageId {
             generation: self.generation,

@@ -151,9 +151,10 @@ impl StoredValue {
     /// Returns the [end](StoredValue::ends_at) of a stored value, or `None` if it has none that this
     /// build can decode.
     pub fn expiry_of(mut stored: &[u8]) -> Option<PlacementTime> {
-        match StoredValue::is_plain(stored) {
-            true => None,
-            false => StoredValue::take_header(&mut stored).ok()?.ends_at(),
+        if StoredValue::is_plain(stored) {
+            None
+        } else {
+            StoredValue::take_header(&mut stored).ok()?.ends_at()
         }
     }
 

@@ -85,9 +85,10 @@ pub(super) fn execute_if_new(
     // replica.
     let time = load_state(context).time;
     let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
-    match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
-        true => execute(tables, now, context),
-        false => Ok(Reply::Stored(false)),
+    if context.multi_get(&keys)?.iter().flatten().all(is_gone) {
+        execute(tables, now, context)
+    } else {
+        Ok(Reply::Stored(false))
     }
 }
 

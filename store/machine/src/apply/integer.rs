@@ -9,9 +9,10 @@ pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
         [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
         _ => false,
     };
-    match canonical {
-        true => std::str::from_utf8(text).ok()?.parse().ok(),
-        false => None,
+    if canonical {
+        std::str::from_utf8(text).ok()?.parse().ok()
+    } else {
+        None
     }
 }
 

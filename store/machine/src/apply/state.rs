@@ -102,9 +102,10 @@ impl MachineState {
             safe_point: self.safe_point.max(other.safe_point),
             locked: self.locked.max(other.locked),
             cleared: self.cleared.min(other.cleared),
-            renewed: match planted(Mutant::JoinForgetsJournal) {
-                false => [0, 1].map(|at| self.renewed[at].max(other.renewed[at])),
-                true => self.renewed,
+            renewed: if planted(Mutant::JoinForgetsJournal) {
+                self.renewed
+            } else {
+                [0, 1].map(|at| self.renewed[at].max(other.renewed[at]))
             },
         }
     }

@@ -40,9 +40,10 @@ pub(super) fn apply(
         }
     }
     let any_expires = values.values().any(|value| value.ends_at().is_some());
-    let time = match any_expires || list.steps.iter().any(needs_time) {
-        true => advance_time(now, context),
-        false => reached,
+    let time = if any_expires || list.steps.iter().any(needs_time) {
+        advance_time(now, context)
+    } else {
+        reached
     };
     values.retain(|_, value| !value.expired_at(time));
     if let Some(kind) = find_wrong_type(&list, &values) {
@@ -150,9 +151,10 @@ impl WorkingSet {
             self.change(step.key, step.change, previous, &mut outcome)?;
         }
         if let Some(previous) = &mut outcome.previous {
-            match step.returns_payload {
-                true => self.bytes += previous.payload.len(),
-                false => previous.payload = Bytes::new(),
+            if step.returns_payload {
+                self.bytes += previous.payload.len();
+            } else {
+                previous.payload = Bytes::new();
             }
         }
         Ok(outcome)

@@ -70,9 +70,10 @@ pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation,
     space.check_bound(start)?;
     space.check_bound(end)?;
     let (start, end) = (space.lower_bound(start), space.upper_bound(end));
-    match start <= end {
-        true => Ok(Operation::DeleteRange { start, end }),
-        false => Err(RequestError::RangeEmpty),
+    if start <= end {
+        Ok(Operation::DeleteRange { start, end })
+    } else {
+        Err(RequestError::RangeEmpty)
     }
 }
 

@@ -438,9 +438,10 @@ impl View<'_> {
         if value.expired_at(time) {
             return Ok(None);
         }
-        match value.expired_at(self.now) {
-            true => Err(ViewError::TimeBehind(self.now)),
-            false => Ok(Some(value)),
+        if value.expired_at(self.now) {
+            Err(ViewError::TimeBehind(self.now))
+        } else {
+            Ok(Some(value))
         }
     }
 

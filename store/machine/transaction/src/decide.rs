@@ -58,12 +58,13 @@ pub fn decide(command: &Command, slots: &[Slot]) -> Result<Decision, Vec<Refusal
 fn check_timestamps(command: &Command) -> Result<(), Refusal> {
     let (start, commit) = (command.start(), command.commit());
     let is_commit = |commit: Timestamp| commit.is_valid() && commit > start;
-    match start.is_valid() && commit.is_none_or(is_commit) {
-        true => Ok(()),
-        false => Err(Refusal::Timestamps {
+    if start.is_valid() && commit.is_none_or(is_commit) {
+        Ok(())
+    } else {
+        Err(Refusal::Timestamps {
             start,
             commit: commit.unwrap_or(Timestamp::MAX),
-        }),
+        })
     }
 }
 
@@ -84,8 +85,9 @@ fn combine_outcomes<T>(
             Err(refusal) => return Err(single_refusal(refusal)),
         }
     }
-    match locked.is_empty() {
-        true => Ok(passed),
-        false => Err(locked),
+    if locked.is_empty() {
+        Ok(passed)
+    } else {
+        Err(locked)
     }
 }

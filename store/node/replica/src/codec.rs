@@ -166,9 +166,10 @@ impl<'a> Decoder<'a> {
         what: &'static str,
     ) -> Result<Decoder<'a>, FormatError> {
         let mut decoder = Decoder { what, input, at: 0 };
-        match decoder.u8()? == format {
-            true => Ok(decoder),
-            false => Err(decoder.error("unknown format")),
+        if decoder.u8()? == format {
+            Ok(decoder)
+        } else {
+            Err(decoder.error("unknown format"))
         }
     }
 
@@ -246,9 +247,10 @@ impl<'a> Decoder<'a> {
         &mut self,
         some: impl FnOnce(&mut Self) -> Result<T, FormatError>,
     ) -> Result<Option<T>, FormatError> {
-        match self.flag()? {
-            true => some(self).map(Some),
-            false => Ok(None),
+        if self.flag()? {
+            some(self).map(Some)
+        } else {
+            Ok(None)
         }
     }
 
@@ -309,9 +311,10 @@ impl<'a> Decoder<'a> {
 
     /// Fails if any input is unread.
     pub fn end(&self) -> Result<(), FormatError> {
-        match self.is_at_end() {
-            true => Ok(()),
-            false => Err(self.error("bytes left over")),
+        if self.is_at_end() {
+            Ok(())
+        } else {
+            Err(self.error("bytes left over"))
         }
     }
 

@@ -147,9 +147,10 @@ impl MergeState {
         // afterwards the region that absorbed that target.
         let oldest = self.absorbed.iter().position(|it| it.is_inherited);
         let dropped = self.absorbed.remove(oldest.unwrap_or(0));
-        let forgotten = match dropped.is_inherited {
-            true => &mut self.forgotten_inherited,
-            false => &mut self.forgotten,
+        let forgotten = if dropped.is_inherited {
+            &mut self.forgotten_inherited
+        } else {
+            &mut self.forgotten
         };
         *forgotten = dropped.version.max(*forgotten);
     }

@@ -22,9 +22,10 @@ impl StateMachine for MapMachine {
     fn ranges(region: &Region) -> Vec<KeyRange> {
         vec![KeyRange {
             start: engine_key(&region.start),
-            end: match region.end.is_empty() {
-                true => Bytes::from_static(b"s"),
-                false => engine_key(&region.end),
+            end: if region.end.is_empty() {
+                Bytes::from_static(b"s")
+            } else {
+                engine_key(&region.end)
             },
         }]
     }
@@ -43,12 +44,13 @@ impl StateMachine for MapMachine {
     }
 
     fn check(region: &Arc<Region>, (key, _): &(Bytes, Bytes)) -> Result<(), Refusal> {
-        match region.contains(key) {
-            true => Ok(()),
-            false => Err(Refusal::KeyNotInRegion {
+        if region.contains(key) {
+            Ok(())
+        } else {
+            Err(Refusal::KeyNotInRegion {
                 key: key.clone(),
                 region: Arc::clone(region),
-            }),
+            })
         }
     }
 

@@ -115,9 +115,10 @@ impl Slowness {
         }
         let commands = score(percentile_99(&commands), COMMAND_LATENCY_NORMAL);
         let measured = commands.max(score(percentile_99(&syncs), SYNC_LATENCY_NORMAL));
-        let weight = match measured > self.score {
-            true => RISE_WEIGHT,
-            false => DECAY_WEIGHT,
+        let weight = if measured > self.score {
+            RISE_WEIGHT
+        } else {
+            DECAY_WEIGHT
         };
         self.score += (measured - self.score) * weight;
         self.score.round().clamp(1.0, 100.0) as u64

@@ -146,9 +146,10 @@ fn encode_levels(
     ] {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (level, statistics) in levels.iter().enumerate() {
-            let value = match figure {
-                true => statistics.files as u64,
-                false => statistics.bytes,
+            let value = if figure {
+                statistics.files as u64
+            } else {
+                statistics.bytes
             };
             let labels = [("level", level.to_string())];
             ConstGauge::new(value).encode(family.encode_family(&labels)?)?;

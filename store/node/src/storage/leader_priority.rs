@@ -66,9 +66,10 @@ impl ShortageDetector {
             return None;
         }
         let since = *self.changes_since.get_or_insert(now);
-        let (patience, leader_priority) = match has_space {
-            true => (self.ends_after, LeaderPriority::Normal),
-            false => (self.begins_after, LeaderPriority::Last),
+        let (patience, leader_priority) = if has_space {
+            (self.ends_after, LeaderPriority::Normal)
+        } else {
+            (self.begins_after, LeaderPriority::Last)
         };
         if now.saturating_sub(since) < patience {
             return None;

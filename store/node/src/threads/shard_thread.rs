@@ -163,9 +163,10 @@ impl<S: StateMachine> ShardThread<S> {
     }
 
     fn tick_interval(&self) -> Duration {
-        match self.shard.is_idle() && (self.number > 0 || self.transport.is_idle()) {
-            true => self.tick.max(IDLE_TICK),
-            false => self.tick,
+        if self.shard.is_idle() && (self.number > 0 || self.transport.is_idle()) {
+            self.tick.max(IDLE_TICK)
+        } else {
+            self.tick
         }
     }
 

@@ -83,9 +83,10 @@ impl Throttle {
 
     pub(crate) fn set_disk_is_low(&self, low: bool) {
         if self.disk_is_low.swap(low, Ordering::Relaxed) != low {
-            match low {
-                true => tracing::warn!("the disk is nearly full: writes are refused"),
-                false => tracing::info!("the disk has space again"),
+            if low {
+                tracing::warn!("the disk is nearly full: writes are refused")
+            } else {
+                tracing::info!("the disk has space again")
             }
         }
     }

@@ -79,9 +79,10 @@ impl WalThread {
         let (mut idle_rounds, mut merged) = (0, MergedWrite::default());
         loop {
             let due = maintained
-                + match idle_rounds < IDLE_ROUNDS {
-                    true => MAINTAIN_INTERVAL,
-                    false => MAINTAIN_INTERVAL_IDLE,
+                + if idle_rounds < IDLE_ROUNDS {
+                    MAINTAIN_INTERVAL
+                } else {
+                    MAINTAIN_INTERVAL_IDLE
                 };
             let taken = self.queue.take(due.saturating_sub(self.env.now()));
             let idle = taken.works.is_empty();
@@ -225,9 +226,10 @@ impl WalThread {
         }
         match self.engine.maintain(&mut self.wal) {
             Ok(maintenance) => {
-                let found = match maintenance == Maintenance::default() {
-                    true => MaintenanceOutcome::Nothing,
-                    false => MaintenanceOutcome::Work,
+                let found = if maintenance == Maintenance::default() {
+                    MaintenanceOutcome::Nothing
+                } else {
+                    MaintenanceOutcome::Work
                 };
                 if maintenance.low_on_space {
                     self.throttle.on_no_space();

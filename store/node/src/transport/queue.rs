@@ -199,9 +199,10 @@ impl PeerQueue {
 
     pub(super) fn push_heartbeat(&self, heartbeat: Heartbeat) {
         let mut waiting = self.waiting.lock();
-        match heartbeat.is_call {
-            true => waiting.heartbeat_request = Some(heartbeat),
-            false => waiting.heartbeat_reply = Some(heartbeat),
+        if heartbeat.is_call {
+            waiting.heartbeat_request = Some(heartbeat);
+        } else {
+            waiting.heartbeat_reply = Some(heartbeat);
         }
     }
 

@@ -61,16 +61,17 @@ pub fn read_message_from_proto(message: peer::ReadMessage) -> ReadMessage {
         number: message.number,
         sent_at: Duration::from_nanos(message.sent_at_ns),
     };
-    match message.asked.is_empty() {
-        false => ReadMessage::Question {
-            id,
-            groups: groups(message.asked),
-        },
-        true => ReadMessage::Answer {
+    if message.asked.is_empty() {
+        ReadMessage::Answer {
             id,
             commits: message.commits.into_iter().map(commit_from_proto).collect(),
             refused: groups(message.refused),
-        },
+        }
+    } else {
+        ReadMessage::Question {
+            id,
+            groups: groups(message.asked),
+        }
     }
 }
 

@@ -184,9 +184,10 @@ impl Known {
             generation: known.generation.load(Ordering::Acquire),
             newest: Arc::clone(&known.generation),
         };
-        Ok(match restarted {
-            true => HelloOutcome::Restarted(guest),
-            false => HelloOutcome::Known(guest),
+        Ok(if restarted {
+            HelloOutcome::Restarted(guest)
+        } else {
+            HelloOutcome::Known(guest)
         })
     }
 }

@@ -58,11 +58,12 @@ impl PeerService {
         DirectHandler(Arc::new(move |direct| {
             let service = self.clone();
             self.transport.spawn("direct connection", async move {
-                let served = match direct.is_relay {
-                    true => service.relay(direct).await,
-                    false => timeout(HELLO_TIME_MAX, service.accept(direct))
+                let served = if direct.is_relay {
+                    service.relay(direct).await
+                } else {
+                    timeout(HELLO_TIME_MAX, service.accept(direct))
                         .await
-                        .unwrap_or_else(|late| Err(late.into())),
+                        .unwrap_or_else(|late| Err(late.into()))
                 };
                 if let Err(error) = served {
                     tracing::debug!("a peer's connection has ended: {error}");
@@ -301,16 +302,18 @@ pub(super) fn check_endpoints(
         let guest = guest.store;
         return Err(Rejection::ForeignPeer { guest, group, from });
     }
-    match to == here {
-        true => Ok(()),
-        false => Err(Rejection::Misaddressed { group, to, here }),
+    if to == here {
+        Ok(())
+    } else {
+        Err(Rejection::Misaddressed { group, to, here })
     }
 }
 
 pub(super) fn check_current(guest: &AdmittedStore) -> Result<(), Rejection> {
-    match guest.is_current() {
-        true => Ok(()),
-        false => Err(Rejection::Superseded { from: guest.store }),
+    if guest.is_current() {
+        Ok(())
+    } else {
+        Err(Rejection::Superseded { from: guest.store })
     }
 }
 

@@ -78,12 +78,11 @@ impl File for FaultyFile {
     /// The marker of a failed sync is best effort and gets through here.
     fn sync_data(&self) -> io::Result<()> {
         let is_marker = self.path().ends_with("FSYNC-FAILED");
-        match self.syncs_fail.load(Ordering::SeqCst) && !is_marker {
-            true => {
-                let error = io::Error::from_raw_os_error(SystemError::Io.errno());
-                Err(failed_call(Call::Sync, self.path(), &error))
-            }
-            false => self.file.sync_data(),
+        if self.syncs_fail.load(Ordering::SeqCst) && !is_marker {
+            let error = io::Error::from_raw_os_error(SystemError::Io.errno());
+            Err(failed_call(Call::Sync, self.path(), &error))
+        } else {
+            self.file.sync_data()
         }
     }
 

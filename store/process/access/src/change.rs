@@ -137,9 +137,10 @@ impl Policy {
         if next.is_enabled && !next.users.keys().any(|name| next.is_administrator(name)) {
             return Err(Refusal::NoAdministrator);
         }
-        match next.encode().len() > POLICY_BYTES_MAX {
-            true => Err(Refusal::TooLarge),
-            false => Ok(next),
+        if next.encode().len() > POLICY_BYTES_MAX {
+            Err(Refusal::TooLarge)
+        } else {
+            Ok(next)
         }
     }
 

@@ -227,9 +227,10 @@ impl Origin {
 
 /// Returns the response for an unknown path: `UNIMPLEMENTED` for gRPC, 404 for other clients.
 pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
-    match is_grpc(headers) {
-        true => Status::unimplemented("").into_http(),
-        false => (StatusCode::NOT_FOUND, "not found\n").into_response(),
+    if is_grpc(headers) {
+        Status::unimplemented("").into_http()
+    } else {
+        (StatusCode::NOT_FOUND, "not found\n").into_response()
     }
 }
 

@@ -73,19 +73,23 @@ impl SecurityArgs {
             }
         };
         let rules = self.clone();
-        let is_process = move |own: &Certificate| match rules.is_process(own) {
-            true => Ok(()),
-            false => Err(format!(
-                "is a user's certificate: issue one with --host, which has OU={PROCESS_UNIT}, or give its \
+        let is_process = move |own: &Certificate| {
+            if rules.is_process(own) {
+                Ok(())
+            } else {
+                Err(format!(
+                    "is a user's certificate: issue one with --host, which has OU={PROCESS_UNIT}, or give its \
                  name to --tls-process-names of all processes"
-            )),
+                ))
+            }
         };
         let tls = Tls::with_certificate(authority, certificate, key)
             .and_then(|tls| tls.requiring(is_process))
             .map_err(Failure::configuration)?;
-        Ok(match self.requires_tls() {
-            true => Credentials::certificate(tls),
-            false => Credentials::opportunistic(tls),
+        Ok(if self.requires_tls() {
+            Credentials::certificate(tls)
+        } else {
+            Credentials::opportunistic(tls)
         })
     }
 

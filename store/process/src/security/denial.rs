@@ -59,9 +59,10 @@ impl Denial {
 
 impl From<Denial> for Status {
     fn from(denial: Denial) -> Status {
-        match denial.is_permission_denied() {
-            true => Status::permission_denied(denial.to_string()),
-            false => Status::unauthenticated(denial.to_string()),
+        if denial.is_permission_denied() {
+            Status::permission_denied(denial.to_string())
+        } else {
+            Status::unauthenticated(denial.to_string())
         }
     }
 }

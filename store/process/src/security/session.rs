@@ -118,11 +118,11 @@ impl Session {
 
     /// Rejects all callers except stores and placement members.
     pub fn check_process(&self) -> Result<(), Denial> {
-        match self.is_process() || self.guard.is_open() {
-            true => Ok(()),
-            false => self
-                .check_authenticated()
-                .and(Err(Denial::NotClusterProcess)),
+        if self.is_process() || self.guard.is_open() {
+            Ok(())
+        } else {
+            self.check_authenticated()
+                .and(Err(Denial::NotClusterProcess))
         }
     }
 

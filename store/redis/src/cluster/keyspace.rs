@@ -191,12 +191,13 @@ impl Keyspace {
     fn parts(self, range: Range<Bytes>) -> Vec<Range<Bytes>> {
         let Scan { lower, upper, .. } = Scan::prefix(Database::RESERVED);
         let reaches_reserved = range.end.is_empty() || range.end > lower;
-        let mut parts = match self == Keyspace::Database(Database::default()) && reaches_reserved {
-            true => vec![
+        let mut parts = if self == Keyspace::Database(Database::default()) && reaches_reserved {
+            vec![
                 range.start.clone()..lower,
                 range.start.max(upper)..range.end,
-            ],
-            false => vec![range],
+            ]
+        } else {
+            vec![range]
         };
         parts.retain(|part| part.end.is_empty() || part.start < part.end);
         parts

@@ -71,12 +71,13 @@ pub(crate) fn from_steps_error(error: StepsError) -> Reply {
 
 /// Converts the error of a multi-key write, which may have been partly applied.
 pub(crate) fn from_batch_error(error: &BatchError) -> Reply {
-    match error.is_undetermined() {
-        true => undetermined_reply(&error.to_string()),
-        false => match (&error.failed[..], error.applied.is_empty()) {
+    if error.is_undetermined() {
+        undetermined_reply(&error.to_string())
+    } else {
+        match (&error.failed[..], error.applied.is_empty()) {
             ([one, ..], true) => from_error(&one.error),
             _ => Reply::coded_error(format!("PARTIAL {}", one_line(&error.to_string()))),
-        },
+        }
     }
 }
 

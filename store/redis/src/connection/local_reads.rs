@@ -59,9 +59,10 @@ impl<'a> Connection<'a> {
                 bound if bound.is_zero() || self.session.tracking.is_some() => Freshness::Latest,
                 bound => Freshness::Within(bound),
             };
-            let outcome = match self.deferred.reads.is_empty() {
-                true => self.read_at_once(&home, &call, freshness),
-                false => Err(WouldWait::Unconfirmed),
+            let outcome = if self.deferred.reads.is_empty() {
+                self.read_at_once(&home, &call, freshness)
+            } else {
+                Err(WouldWait::Unconfirmed)
             };
             match outcome {
                 Ok(reply) => {
@@ -147,9 +148,10 @@ impl<'a> Connection<'a> {
         let answered = (0..count)
             .take_while(|_| self.answer_next(confirmed, order.as_mut()).is_ok())
             .count();
-        self.deferred.interruptions = match answered < count {
-            true => self.deferred.interruptions + 1,
-            false => 0,
+        self.deferred.interruptions = if answered < count {
+            self.deferred.interruptions + 1
+        } else {
+            0
         };
         while let Some(next) = self.deferred.reads.front() {
             if let Err(reason) = self.answer_next(next.freshness, None) {
@@ -194,9 +196,10 @@ impl<'a> Connection<'a> {
         call: &Call,
         freshness: Freshness,
     ) -> Result<Reply, WouldWait> {
-        let bytes_max = match self.memory.has_room() {
-            true => CONNECTION_BYTES_MAX,
-            false => CONNECTION_BYTES_MIN,
+        let bytes_max = if self.memory.has_room() {
+            CONNECTION_BYTES_MAX
+        } else {
+            CONNECTION_BYTES_MIN
         };
         if self.pending_bytes() >= bytes_max {
             return Err(WouldWait::NeedsCall);

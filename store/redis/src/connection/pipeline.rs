@@ -353,9 +353,10 @@ impl Pipeline {
                 let readers = std::mem::take(&mut users.readers);
                 // Waiting for the readers suffices, because they already wait for the previous
                 // writer.
-                match readers.is_empty() {
-                    true => blockers.extend(writer),
-                    false => blockers.extend(readers),
+                if readers.is_empty() {
+                    blockers.extend(writer)
+                } else {
+                    blockers.extend(readers)
                 }
                 users.writer = Some(number);
             } else {

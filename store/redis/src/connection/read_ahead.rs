@@ -80,9 +80,10 @@ impl Connection<'_> {
         let has_room = self.ahead.bytes() < READ_AHEAD_BYTES_MAX
             && self.memory.has_room()
             && self.unauthenticated_bytes.is_none();
-        let (input, after) = match has_room {
-            true => (InputMode::Ahead, READ_AHEAD_AFTER),
-            false => (InputMode::Dropped, MEMORY_WAIT_MAX),
+        let (input, after) = if has_room {
+            (InputMode::Ahead, READ_AHEAD_AFTER)
+        } else {
+            (InputMode::Dropped, MEMORY_WAIT_MAX)
         };
         let now = Instant::now();
         match *self.ahead.blocked_since.get_or_insert(now) + after {

@@ -53,9 +53,10 @@ impl Connection<'_> {
         });
         let lines = ready!(next.poll_unpin(context));
         self.monitored = None;
-        match access::is_administrator(&self.caller) {
-            true => self.pipeline.push_answer(lines, None),
-            false => self.is_revoked = true,
+        if access::is_administrator(&self.caller) {
+            self.pipeline.push_answer(lines, None)
+        } else {
+            self.is_revoked = true;
         }
         Poll::Ready(())
     }

@@ -124,9 +124,10 @@ fn line(topology: &Topology, store: StoreId, at: &Endpoint) -> String {
         ",fail"
     };
     let state = format!("0 0 {} connected", topology.choice.epoch);
-    match id == primary {
-        true => format!("{id} {at}@0 {own}master - {state} 0-{}", SLOTS - 1),
-        false => format!("{id} {at}@0 {own}slave{failed} {primary} {state}"),
+    if id == primary {
+        format!("{id} {at}@0 {own}master - {state} 0-{}", SLOTS - 1)
+    } else {
+        format!("{id} {at}@0 {own}slave{failed} {primary} {state}")
     }
 }
 

@@ -97,9 +97,12 @@ impl Rules {
         let [readable, writable] = [Level::Read, Level::Write].map(|level| {
             BTreeSet::from_iter(rights.prefixes(level, Family::Raw).map(|it| pattern(&it)))
         });
-        let keys = readable.iter().map(|it| match writable.contains(it) {
-            true => format!("~{it}"),
-            false => format!("%R~{it}"),
+        let keys = readable.iter().map(|it| {
+            if writable.contains(it) {
+                format!("~{it}")
+            } else {
+                format!("%R~{it}")
+            }
         });
         Rules {
             flags: &["on"],

@@ -46,9 +46,10 @@ impl Executor {
             Action::Info(sections) => {
                 let text = self.server_info().text(&sections);
                 let may_count = access::check(&Call::InfoKeyspace(String::new()), caller).is_ok();
-                match sections.includes("keyspace") && may_count {
-                    true => Action::Call(Call::InfoKeyspace(text)),
-                    false => Action::Answer(Reply::verbatim(text)),
+                if sections.includes("keyspace") && may_count {
+                    Action::Call(Call::InfoKeyspace(text))
+                } else {
+                    Action::Answer(Reply::verbatim(text))
                 }
             }
             Action::Acl(query) => Action::Answer(self.answer_acl(query, caller)),

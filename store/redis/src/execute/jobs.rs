@@ -98,14 +98,13 @@ impl Runner<'_> {
             drafts.push((job, draft, unit.is_some()));
             units.extend(unit);
         }
-        let results = match units.is_empty() {
-            true => Vec::new(),
-            false => {
-                self.executor
-                    .sender
-                    .run_leading(units, &self.attachments)
-                    .await
-            }
+        let results = if units.is_empty() {
+            Vec::new()
+        } else {
+            self.executor
+                .sender
+                .run_leading(units, &self.attachments)
+                .await
         };
         let (mut results, mut replies) = (results.into_iter(), Vec::new());
         for (job, draft, has_unit) in drafts {

@@ -88,12 +88,13 @@ pub(crate) fn subscription_of(words: &[Bytes]) -> Option<(Kind, &[Bytes])> {
 /// Refuses a command that a subscriber may not send in RESP2.
 pub(super) fn check_subscriber_mode(name: &str, session: &Session) -> Result<(), Reply> {
     let allowed = [SUBSCRIBE, UNSUBSCRIBE, ["ping", "quit", "reset"]];
-    match session.is_in_subscriber_mode() && !allowed.as_flattened().contains(&name) {
-        true => Err(Reply::error(format!(
+    if session.is_in_subscriber_mode() && !allowed.as_flattened().contains(&name) {
+        Err(Reply::error(format!(
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
              are allowed in this context"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -109,9 +109,10 @@ fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec
     } else {
         spec.key_positions(words)
     };
-    match keys.is_empty() {
-        true => Err(Reply::error("The command has no key arguments")),
-        false => Ok((spec, keys)),
+    if keys.is_empty() {
+        Err(Reply::error("The command has no key arguments"))
+    } else {
+        Ok((spec, keys))
     }
 }
 

@@ -80,9 +80,10 @@ fn get(patterns: &[Bytes], session: &Session) -> Action {
     let settings = settings
         .map(|(name, value)| (name, Reply::text(value)))
         .collect();
-    match mode != Mode::Legacy && is_wanted(SETTING) {
-        true => Action::Call(Call::Config(ConfigCall::Get(settings))),
-        false => Action::Answer(Reply::record(settings)),
+    if mode != Mode::Legacy && is_wanted(SETTING) {
+        Action::Call(Call::Config(ConfigCall::Get(settings)))
+    } else {
+        Action::Answer(Reply::record(settings))
     }
 }
 

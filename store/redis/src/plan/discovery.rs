@@ -83,10 +83,11 @@ pub(super) fn routing_hint(_: &Arguments<'_>, session: &mut Session) -> Plan {
 }
 
 fn require_cluster_mode(session: &Session) -> Result<(), Reply> {
-    match session.shared.is_cluster_mode {
-        true => Ok(()),
+    if session.shared.is_cluster_mode {
+        Ok(())
+    } else {
         // Clients compare the whole text, so it cannot name the flag.
-        false => Err(Reply::error("This instance has cluster support disabled")),
+        Err(Reply::error("This instance has cluster support disabled"))
     }
 }
 

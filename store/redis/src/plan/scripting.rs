@@ -94,11 +94,12 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
 }
 
 pub(super) fn check_allowed(session: &Session) -> Result<(), Reply> {
-    match session.shared.refuses_scripts {
-        true => Err(Reply::error(
+    if session.shared.refuses_scripts {
+        Err(Reply::error(
             "scripts are not allowed; start the store with --resp-scripts on",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

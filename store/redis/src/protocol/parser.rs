@@ -155,9 +155,10 @@ impl RequestParser {
                     return Ok(Some(command));
                 }
                 Err(error) => {
-                    let state = match error.is_recoverable() {
-                        true => State::Between,
-                        false => State::Broken(error.clone()),
+                    let state = if error.is_recoverable() {
+                        State::Between
+                    } else {
+                        State::Broken(error.clone())
                     };
                     *self = RequestParser {
                         state,

@@ -104,9 +104,10 @@ impl Broker {
         let (mut number, mut items) = (batch.position, Vec::new());
         for request in &batch.items {
             let is_message = matches!(request, Request::Publish(_));
-            items.push(match is_message && number < expected {
-                true => Answer::Done,
-                false => self.execute(request),
+            items.push(if is_message && number < expected {
+                Answer::Done
+            } else {
+                self.execute(request)
             });
             number = number.saturating_add(u64::from(is_message));
         }

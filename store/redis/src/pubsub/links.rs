@@ -126,8 +126,9 @@ fn poll_responses(
             responses.push((*id, response.unwrap_or(Err(LinkError::Broken))));
         }
     }
-    match responses.is_empty() {
-        true => Poll::Pending,
-        false => Poll::Ready(responses),
+    if responses.is_empty() {
+        Poll::Pending
+    } else {
+        Poll::Ready(responses)
     }
 }

@@ -239,9 +239,10 @@ pub(crate) fn raw_keys(words: &[Bytes], database: Database) -> Vec<(Bytes, Acces
     };
     if spec.name == replay::NAME {
         let inner = words.get(replay::HEADER_WORDS..).unwrap_or_default();
-        return match inner.first().is_some_and(|it| keyword(it) == replay::NAME) {
-            true => Vec::new(),
-            false => raw_keys(inner, database),
+        return if inner.first().is_some_and(|it| keyword(it) == replay::NAME) {
+            Vec::new()
+        } else {
+            raw_keys(inner, database)
         };
     }
     let named = |word: &Bytes| number::parse(word).and_then(Database::new);

@@ -54,11 +54,11 @@ impl<'a> Context<'a> {
     pub(crate) fn raw_key(&mut self, raw_key: &Bytes) -> Outcome<Key> {
         self.session.check(Access::Read, raw_key)?;
         let (key, is_first) = self.state.touch(raw_key);
-        match is_first {
-            true => self
-                .meter
-                .charge_for_unit(KEY_OVERHEAD_BYTES + raw_key.len())?,
-            false => self.meter.charge_pass(raw_key.len())?,
+        if is_first {
+            self.meter
+                .charge_for_unit(KEY_OVERHEAD_BYTES + raw_key.len())?
+        } else {
+            self.meter.charge_pass(raw_key.len())?
         }
         Ok(key)
     }

@@ -146,12 +146,13 @@ impl Libraries {
 /// Returns Redis's message, which is the same for both.
 pub fn check_name(name: &[u8]) -> Result<(), &'static str> {
     let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    match !name.is_empty() && name.iter().all(is_allowed) {
-        true => Ok(()),
-        false => Err(
+    if !name.is_empty() && name.iter().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(
             "Library names can only contain letters, numbers, or underscores(_) and must be at \
              least one character long",
-        ),
+        )
     }
 }
 

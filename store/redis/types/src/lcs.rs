@@ -72,9 +72,10 @@ fn build_length_table(left: &[u8], right: &[u8]) -> Vec<u32> {
     for (row, from_left) in left.iter().enumerate() {
         for (column, from_right) in right.iter().enumerate() {
             let above = row * width + column;
-            lengths[above + width + 1] = match from_left == from_right {
-                true => lengths[above] + 1,
-                false => lengths[above + 1].max(lengths[above + width]),
+            lengths[above + width + 1] = if from_left == from_right {
+                lengths[above] + 1
+            } else {
+                lengths[above + 1].max(lengths[above + width])
             };
         }
     }

@@ -362,9 +362,10 @@ impl State {
     /// Notes that a result depends on whether this time has passed.
     pub(crate) fn record_time_dependency(&mut self, time: PlacementTime) {
         let (from, until) = &mut self.validity;
-        match time <= self.now {
-            true => *from = Some(time).max(*from),
-            false => *until = Some(until.map_or(time, |until| until.min(time))),
+        if time <= self.now {
+            *from = Some(time).max(*from);
+        } else {
+            *until = Some(until.map_or(time, |until| until.min(time)));
         }
     }
 

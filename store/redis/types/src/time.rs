@@ -26,9 +26,10 @@ pub struct Times {
 impl Times {
     /// Returns both times if they differ noticeably, and equal times otherwise.
     pub fn new(placement: PlacementTime, wall_ms: u64) -> Times {
-        match placement.0 > 0 && placement.0.abs_diff(wall_ms) > DIFFERENCE_MS_MIN {
-            true => Times { placement, wall_ms },
-            false => Times::default(),
+        if placement.0 > 0 && placement.0.abs_diff(wall_ms) > DIFFERENCE_MS_MIN {
+            Times { placement, wall_ms }
+        } else {
+            Times::default()
         }
     }
 

@@ -78,11 +78,12 @@ impl ClusterSnapshot {
                 });
             }
         }
-        match gaps(self.regions.iter().map(Region::bounds)).is_empty() {
-            true => Ok(()),
-            false => Err(Error::Unavailable(
+        if gaps(self.regions.iter().map(Region::bounds)).is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Unavailable(
                 "a region changed or had no leader during the pause".to_owned(),
-            )),
+            ))
         }
     }
 

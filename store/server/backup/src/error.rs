@@ -21,9 +21,10 @@ pub enum Error {
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Error {
-        match error.is_temporary() {
-            true => Error::Unavailable(error.to_string()),
-            false => Error::Refused(error.to_string()),
+        if error.is_temporary() {
+            Error::Unavailable(error.to_string())
+        } else {
+            Error::Refused(error.to_string())
         }
     }
 }

@@ -136,9 +136,10 @@ impl Job {
     async fn write(&self) -> Result<(), Error> {
         let reusable = with_retries(|| self.reusable_parts()).await?;
         let is_one_moment = self.manifest.lock().is_one_moment;
-        let moment = match is_one_moment {
-            true => ClusterSnapshot::capture(&self.cluster, self.timestamp).await?,
-            false => ClusterSnapshot::default(),
+        let moment = if is_one_moment {
+            ClusterSnapshot::capture(&self.cluster, self.timestamp).await?
+        } else {
+            ClusterSnapshot::default()
         };
         self.progress.lock().pause_us = moment.pause_us;
         let exported = tokio::select! {

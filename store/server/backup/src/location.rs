@@ -288,9 +288,10 @@ impl Location {
         let sentence = format!("cannot {verb} {url}/{name} ({cause}): check {remedy}");
         // The library retries temporary errors but has no error type for exhausted retries, so
         // match the message.
-        match error.to_string().contains(" retries, max_retries: ") {
-            true => Error::Outage(sentence),
-            false => Error::Refused(sentence),
+        if error.to_string().contains(" retries, max_retries: ") {
+            Error::Outage(sentence)
+        } else {
+            Error::Refused(sentence)
         }
     }
 }

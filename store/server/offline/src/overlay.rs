@@ -257,9 +257,10 @@ impl File for Handle {
     }
 
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        match self.read_at(buf, offset)? == buf.len() {
-            true => Ok(()),
-            false => Err(error_with_path(&self.path, ErrorKind::UnexpectedEof.into())),
+        if self.read_at(buf, offset)? == buf.len() {
+            Ok(())
+        } else {
+            Err(error_with_path(&self.path, ErrorKind::UnexpectedEof.into()))
         }
     }
 

@@ -112,13 +112,14 @@ fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<Region
 fn without_journals(machine: Bytes) -> Result<Bytes, ReadError> {
     let state = MachineState::decode(&machine)?;
     Ok(
-        match state.has_journal() && !planted(Mutant::CloneKeepsJournals) {
-            true => MachineState {
+        if state.has_journal() && !planted(Mutant::CloneKeepsJournals) {
+            MachineState {
                 renewed: Default::default(),
                 ..state
             }
-            .encode(),
-            false => machine,
+            .encode()
+        } else {
+            machine
         },
     )
 }

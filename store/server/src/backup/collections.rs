@@ -56,9 +56,10 @@ impl BackupService {
             return self.build_draft(to, request, pairs, pieces.remove(0)).await;
         }
         if request.writes {
-            let load = match request.keeps_values {
-                true => Request::Add,
-                false => Request::Load,
+            let load = if request.keeps_values {
+                Request::Add
+            } else {
+                Request::Load
             };
             self.load_chunks(to, &mut pieces, load).await?;
         }
@@ -92,9 +93,10 @@ impl BackupService {
         }
         let step = Request::Build {
             draft: draft_of(&piece.state),
-            existing: match request.keeps_values {
-                true => OnConflict::Keep,
-                false => OnConflict::Replace,
+            existing: if request.keeps_values {
+                OnConflict::Keep
+            } else {
+                OnConflict::Replace
             },
             chunk: piece.chunk.encode(),
         };
@@ -229,9 +231,10 @@ impl KeyChunk<'_> {
         let at = PlacementTime(state.counted_at_ms);
         let matched = chunk.elements.iter().filter(|it| !it.is_expired(at));
         state.unmatched = state.unmatched.saturating_sub(matched.count() as u64);
-        match chunk.is_last && state.unmatched > 0 {
-            true => Likeness::Different,
-            false => Likeness::Matching,
+        if chunk.is_last && state.unmatched > 0 {
+            Likeness::Different
+        } else {
+            Likeness::Matching
         }
     }
 
@@ -252,16 +255,17 @@ impl KeyChunk<'_> {
     }
 
     fn next_cursor(&self) -> Cursor {
-        match self.chunk.is_last {
-            true => Cursor {
+        if self.chunk.is_last {
+            Cursor {
                 key: [&self.pair.key[..], &[0]].concat().into(),
                 ..Cursor::default()
-            },
-            false => Cursor {
+            }
+        } else {
+            Cursor {
                 key: self.pair.key.clone(),
                 offset: self.chunk.end(),
                 ..self.state
-            },
+            }
         }
     }
 }

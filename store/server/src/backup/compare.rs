@@ -50,12 +50,13 @@ impl BackupService {
                             .unwrap_or_default()
                             .0
                             .abs_diff(pair.expires_at_ms);
-                        match found.collection.is_none()
+                        if found.collection.is_none()
                             && found.payload == pair.value
                             && drift_ms <= EXPIRY_SLACK_MS
                         {
-                            true => tally.equal += 1,
-                            false => tally.different += 1,
+                            tally.equal += 1;
+                        } else {
+                            tally.different += 1;
                         }
                         found.payload
                     }

@@ -51,9 +51,10 @@ impl Call for ExportRegionRequest {
                     .await?
             }
         };
-        match source.stamp.is_some() && source.stamp == self.previous {
-            true => Ok(ExportRegionResponse::default()),
-            false => calls.export(&self, source).await,
+        if source.stamp.is_some() && source.stamp == self.previous {
+            Ok(ExportRegionResponse::default())
+        } else {
+            calls.export(&self, source).await
         }
     }
 }

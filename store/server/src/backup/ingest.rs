@@ -37,9 +37,10 @@ impl BackupService {
     ) -> Result<bool, ServeError> {
         // Ingesting a table of versions never replaces an existing version.
         let is_careful = existing == OnConflict::Keep && family != Family::Transactional;
-        let operation: fn(_) -> _ = match is_careful {
-            true => Operation::IngestNew,
-            false => Operation::Ingest,
+        let operation: fn(_) -> _ = if is_careful {
+            Operation::IngestNew
+        } else {
+            Operation::Ingest
         };
         if !self.shared.cluster.allows(&operation(Vec::new())) {
             return Ok(false);

@@ -170,9 +170,10 @@ impl BackupService {
         progress: &mut Progress,
     ) -> Result<(), ServeError> {
         if request.writes {
-            let existing = match request.keeps_values {
-                true => OnConflict::Keep,
-                false => OnConflict::Replace,
+            let existing = if request.keeps_values {
+                OnConflict::Keep
+            } else {
+                OnConflict::Replace
             };
             self.write_batch(to, family, existing, batch.into(), progress)
                 .await?;

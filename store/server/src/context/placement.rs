@@ -294,9 +294,10 @@ impl Placement {
 
 /// Converts the error of an essential call into a fatal process failure.
 pub fn call_failure(error: CallError) -> Failure {
-    match error.is_temporary() {
-        true => Failure::other(error),
-        false => Failure::storage(error),
+    if error.is_temporary() {
+        Failure::other(error)
+    } else {
+        Failure::storage(error)
     }
 }
 

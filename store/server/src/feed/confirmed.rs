@@ -68,9 +68,10 @@ impl FeedService {
         confirm: bool,
     ) -> Result<Option<ReadFeedResponse>, ServeError> {
         let JournalId { family, anchor } = page.cursor.journal.clone();
-        let version = match confirm && family == Family::Transactional {
-            true => Some(self.read_timestamp(to, page.cursor.span.clone()).await?),
-            false => None,
+        let version = if confirm && family == Family::Transactional {
+            Some(self.read_timestamp(to, page.cursor.span.clone()).await?)
+        } else {
+            None
         };
         // Locks that are taken after the first attempt cannot hold a write that preceded the request.
         let latest_lock = OnceLock::new();
@@ -188,11 +189,12 @@ impl FeedService {
 }
 
 fn check_key_in_region(family: Family, key: &Bytes, region: &Region) -> Result<(), RegionError> {
-    match journal::span(family, region).is_some_and(|own| own.contains(key)) {
-        true => Ok(()),
-        false => Err(RegionError::KeyNotInRegion {
+    if journal::span(family, region).is_some_and(|own| own.contains(key)) {
+        Ok(())
+    } else {
+        Err(RegionError::KeyNotInRegion {
             key: key.clone(),
             region: Arc::new(region.clone()),
-        }),
+        })
     }
 }

@@ -228,12 +228,11 @@ impl Tail {
         self.is_used.store(true, Ordering::Relaxed);
         let (chunks, skipped) = self.state.lock().as_ref()?.buffer.after(page.cursor.mark)?;
         let mut records = chunks.iter().flat_map(|it| &it.records).skip(skipped);
-        Some(
-            match records.all(|(mark, record)| page.add(*mark, record)) {
-                true => ReadEnd::JournalEnd,
-                false => ReadEnd::PageEnd,
-            },
-        )
+        Some(if records.all(|(mark, record)| page.add(*mark, record)) {
+            ReadEnd::JournalEnd
+        } else {
+            ReadEnd::PageEnd
+        })
     }
 
     /// Waits for a record that concerns a page, and moves its cursor past the others. The cursor must have been

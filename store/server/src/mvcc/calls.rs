@@ -85,9 +85,10 @@ impl Call for pb::ScanRequest {
         if self.sample_step != 0 {
             return Err(RequestError::Unsupported("scans that leave out keys").into());
         }
-        let (lower, upper, order) = match self.reverse {
-            false => (self.start_key, self.end_key, Order::Forward),
-            true => (self.end_key, self.start_key, Order::Reverse),
+        let (lower, upper, order) = if self.reverse {
+            (self.end_key, self.start_key, Order::Reverse)
+        } else {
+            (self.start_key, self.end_key, Order::Forward)
         };
         let range = KeyRange { lower, upper };
         let keys_max = limits::scan_keys_max(self.limit);
@@ -492,9 +493,10 @@ fn fill_status(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatu
         Status::Open { lock, is_pushed } => {
             response.lock_ttl = lock.ttl_ms;
             response.lock_info = Some(lock_info(primary, &lock));
-            match is_pushed {
-                true => pb::Action::MinCommitTsPushed,
-                false => pb::Action::NoAction,
+            if is_pushed {
+                pb::Action::MinCommitTsPushed
+            } else {
+                pb::Action::NoAction
             }
         }
         Status::Committed(commit) => {

@@ -181,9 +181,10 @@ impl MvccService {
         let commits = matches!(command, Command::Commit { .. });
         let operation = plan::check_size(Operation::Percolator(command))?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
-        let outcome = match commits {
-            true => outcome(written.await)?,
-            false => outcome(make_retryable(written.await))?,
+        let outcome = if commits {
+            outcome(written.await)?
+        } else {
+            outcome(make_retryable(written.await))?
         };
         waits.on_released(keys.iter().flatten());
         Ok(outcome)
@@ -219,9 +220,10 @@ impl MvccService {
                 registered: None,
             },
         );
-        match planted(Mutant::CommitDoubtHidden) {
-            false => outcome(written.await),
-            true => outcome(make_retryable(written.await)),
+        if planted(Mutant::CommitDoubtHidden) {
+            outcome(make_retryable(written.await))
+        } else {
+            outcome(written.await)
         }
     }
 

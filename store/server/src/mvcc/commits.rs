@@ -121,9 +121,10 @@ impl OpenCommits {
                 }
             }
             ReadKeys::Range(KeyRange { lower, upper }) => {
-                let last = match upper.is_empty() {
-                    true => (GroupId(region.0 + 1), Bytes::new(), 0),
-                    false => (region, upper.clone(), 0),
+                let last = if upper.is_empty() {
+                    (GroupId(region.0 + 1), Bytes::new(), 0)
+                } else {
+                    (region, upper.clone(), 0)
                 };
                 let first = (region, lower.clone(), 0);
                 if first < last {
@@ -142,9 +143,10 @@ impl OpenCommits {
         earliest: Timestamp,
     ) -> OpenCommit {
         let mut state = self.0.lock();
-        let timestamp = match planted(Mutant::CommitOneTooLate) {
-            false => state.latest.next().max(earliest),
-            true => state.latest.max(earliest).next(),
+        let timestamp = if planted(Mutant::CommitOneTooLate) {
+            state.latest.max(earliest).next()
+        } else {
+            state.latest.next().max(earliest)
         };
         state.last_number += 1;
         let number = state.last_number;

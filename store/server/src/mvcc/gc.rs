@@ -168,17 +168,16 @@ async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp
     let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
     while let Some(gone) = read_region(context, Task::VersionCollection, region, replaced).await {
         let is_last = gone.len() < BODIES_AT_ONCE;
-        let is_done = match gone.is_empty() {
-            true => true,
-            false => {
-                propose(
-                    context,
-                    Task::VersionCollection,
-                    region,
-                    Operation::DropBodies(gone),
-                )
-                .await
-            }
+        let is_done = if gone.is_empty() {
+            true
+        } else {
+            propose(
+                context,
+                Task::VersionCollection,
+                region,
+                Operation::DropBodies(gone),
+            )
+            .await
         };
         // A refused command is retried in the next round.
         if is_last || !is_done {

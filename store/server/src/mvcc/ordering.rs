@@ -137,9 +137,10 @@ impl MvccService {
         if timestamp.physical_ms() <= time_ms.saturating_add(AHEAD_MS_MAX) {
             return Ok(());
         }
-        match timestamp <= self.allocate_timestamp(to).await? {
-            true => Ok(()),
-            false => Err(RequestError::FutureTimestamp(timestamp).into()),
+        if timestamp <= self.allocate_timestamp(to).await? {
+            Ok(())
+        } else {
+            Err(RequestError::FutureTimestamp(timestamp).into())
         }
     }
 

@@ -153,9 +153,10 @@ impl Call for pb::PessimisticLockRequest {
         let mut result = pb::PessimisticLockKeyResult::default();
         match calls.lock_keys(&to, lock.clone(), patience).await? {
             LockOutcome::Decided(Ok(Answer::Reserved(newest))) => {
-                let values = match self.return_values {
-                    true => calls.locked_values(&to, &lock, newest).await?,
-                    false => newest.into_iter().map(existence_marker).collect(),
+                let values = if self.return_values {
+                    calls.locked_values(&to, &lock, newest).await?
+                } else {
+                    newest.into_iter().map(existence_marker).collect()
                 };
                 result.existence = values.first().is_some_and(Option::is_some);
                 if self.return_values || self.check_existence {
@@ -200,16 +201,15 @@ impl Call for pb::PessimisticRollbackRequest {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let for_update = Timestamp(self.for_update_ts);
-        let keys = match self.keys.is_empty() {
-            false => self.keys,
-            true => {
-                let is_own =
-                    move |lock: &Lock| lock.start == start && lock.intent == Intent::Pessimistic;
-                let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_own);
-                let keys = all.await?.0.into_iter().map(|(key, _)| key);
-                keys.filter(|key| calls.has_access(tinykv_access::Level::Write, key))
-                    .collect()
-            }
+        let keys = if self.keys.is_empty() {
+            let is_own =
+                move |lock: &Lock| lock.start == start && lock.intent == Intent::Pessimistic;
+            let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_own);
+            let keys = all.await?.0.into_iter().map(|(key, _)| key);
+            keys.filter(|key| calls.has_access(tinykv_access::Level::Write, key))
+                .collect()
+        } else {
+            self.keys
         };
         let unlock = |keys| Command::UnlockKeys {
             start,

@@ -303,26 +303,23 @@ impl Call for pb::ResolveLockRequest {
         deadline: Duration,
     ) -> Result<pb::ResolveLockResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        let told: BTreeMap<u64, u64> = match self.txn_infos.is_empty() {
-            true => BTreeMap::from([(self.start_version, self.commit_version)]),
-            false => self
-                .txn_infos
+        let told: BTreeMap<u64, u64> = if self.txn_infos.is_empty() {
+            BTreeMap::from([(self.start_version, self.commit_version)])
+        } else {
+            self.txn_infos
                 .iter()
                 .map(|it| (it.txn, it.status))
-                .collect(),
+                .collect()
         };
         let starts: Vec<u64> = told.keys().copied().collect();
         let is_theirs = move |lock: &Lock| starts.contains(&lock.start.0);
-        let locks = match self.keys.is_empty() {
-            true => {
-                let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_theirs);
-                all.await?.0
-            }
-            false => {
-                let mut locks = calls.locks_on(&to, self.keys).await?;
-                locks.retain(|(_, lock)| is_theirs(lock));
-                locks
-            }
+        let locks = if self.keys.is_empty() {
+            let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_theirs);
+            all.await?.0
+        } else {
+            let mut locks = calls.locks_on(&to, self.keys).await?;
+            locks.retain(|(_, lock)| is_theirs(lock));
+            locks
         };
         let mut verified = BTreeMap::new();
         let mut keys_by_fate: BTreeMap<(Timestamp, PrimaryStatus, bool), Vec<Bytes>> =
@@ -363,17 +360,20 @@ impl Call for pb::ResolveLockRequest {
             };
             // The verdict on a pessimistic lock is not final, and the lock may have been prewritten
             // since.
-            let resolve = |keys| match is_reserved && !planted(Mutant::ReservationVerdictFinal) {
-                true => Command::UnlockKeys {
-                    start,
-                    for_update: Timestamp::MAX,
-                    keys,
-                },
-                false => Command::Resolve {
-                    start,
-                    commit,
-                    keys,
-                },
+            let resolve = |keys| {
+                if is_reserved && !planted(Mutant::ReservationVerdictFinal) {
+                    Command::UnlockKeys {
+                        start,
+                        for_update: Timestamp::MAX,
+                        keys,
+                    }
+                } else {
+                    Command::Resolve {
+                        start,
+                        commit,
+                        keys,
+                    }
+                }
             };
             while let Some(refusal) = calls.propose_in_parts(&to, &keys, resolve).await? {
                 if !Box::pin(calls.remove_late_lock(&to, start, &refusal)).await? {

@@ -297,9 +297,10 @@ fn advertised_address(text: &str) -> Result<Address, String> {
 
 /// Parses a name for Sentinel, whose events separate their fields by spaces.
 fn sentinel_name(text: &str) -> Result<String, String> {
-    match !text.is_empty() && text.bytes().all(|it| it.is_ascii_graphic()) {
-        true => Ok(text.to_owned()),
-        false => Err("expected a name in ASCII, without spaces".to_owned()),
+    if !text.is_empty() && text.bytes().all(|it| it.is_ascii_graphic()) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a name in ASCII, without spaces".to_owned())
     }
 }
 

@@ -59,9 +59,10 @@ impl RouteFallback for OwnRegions {
     }
 
     fn address(&self, store: StoreId) -> Option<String> {
-        match store.0 == self.node.identity().member_id {
-            true => Some(self.stores.own_address()),
-            false => self.stores.cached_address(replica::StoreId(store.0)),
+        if store.0 == self.node.identity().member_id {
+            Some(self.stores.own_address())
+        } else {
+            self.stores.cached_address(replica::StoreId(store.0))
         }
     }
 

@@ -105,9 +105,10 @@ impl Expiry {
     /// # Errors
     /// Fails on an I/O error or a corrupt table, and leaves the cutoffs unchanged.
     pub fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
-        let cutoffs = Cutoffs::load(&match planted(Mutant::CollectedBeforeFlushed) {
-            false => lsm.flushed_snapshot(),
-            true => lsm.snapshot(),
+        let cutoffs = Cutoffs::load(&if planted(Mutant::CollectedBeforeFlushed) {
+            lsm.snapshot()
+        } else {
+            lsm.flushed_snapshot()
         })?;
         *self.cutoffs.write() = Arc::new(cutoffs);
         Ok(())

@@ -236,13 +236,12 @@ impl RawService {
                 Reply::WrongType(kind) => return Err(RequestError::WrongType(kind).into()),
                 reply => return Ok(reply),
             };
-            match acquires {
-                true => {
-                    waiter
-                        .wait_in_queue(self, target, &blocker, to.deadline)
-                        .await?
-                }
-                false => waiter.wait(self, target, &blocker, to.deadline).await?,
+            if acquires {
+                waiter
+                    .wait_in_queue(self, target, &blocker, to.deadline)
+                    .await?
+            } else {
+                waiter.wait(self, target, &blocker, to.deadline).await?
             }
         }
     }

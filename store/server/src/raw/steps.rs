@@ -47,9 +47,10 @@ impl RawService {
         list: StepList,
     ) -> Result<StepsOutcome, ServeError> {
         if let (true, [], [step]) = (list.only_reads(), &list.expected[..], &list.steps[..]) {
-            let values = match step.returns_payload {
-                true => Values::Included,
-                false => Values::Omitted,
+            let values = if step.returns_payload {
+                Values::Included
+            } else {
+                Values::Omitted
             };
             let found = self.get(to, step.key.clone(), values).await?;
             if let Some(head) = found.as_ref().and_then(|(value, _)| value.collection)

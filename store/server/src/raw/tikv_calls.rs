@@ -86,9 +86,10 @@ impl Call for pb::RawScanRequest {
             region_error: None,
             kvs: pairs_to_proto(scanned.pairs),
             resume_key: scanned.resume.unwrap_or_default(),
-            ttls_ms: match self.with_ttls {
-                true => scanned.ttls_ms,
-                false => Vec::new(),
+            ttls_ms: if self.with_ttls {
+                scanned.ttls_ms
+            } else {
+                Vec::new()
             },
         })
     }
@@ -198,12 +199,11 @@ impl Call for pb::RawBatchPutRequest {
     ) -> Result<pb::RawBatchPutResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let count = self.pairs.len();
-        let ttls = match self.ttls_ms.len() == count {
-            true => {
-                let checked = self.ttls_ms.iter().map(|ms| limits::check_ttl_ms(*ms));
-                checked.collect::<Result<_, _>>()?
-            }
-            false => limits::batch_ttls_ms(&self.ttls, self.ttl, count)?,
+        let ttls = if self.ttls_ms.len() == count {
+            let checked = self.ttls_ms.iter().map(|ms| limits::check_ttl_ms(*ms));
+            checked.collect::<Result<_, _>>()?
+        } else {
+            limits::batch_ttls_ms(&self.ttls, self.ttl, count)?
         };
         let pairs = self.pairs.iter().zip(ttls).map(|(pair, ttl_ms)| Pair {
             key: &pair.key,
@@ -291,9 +291,10 @@ impl Call for pb::RawCasRequest {
 }
 
 fn values_mode(key_only: bool) -> Values {
-    match key_only {
-        false => Values::Included,
-        true => Values::Omitted,
+    if key_only {
+        Values::Omitted
+    } else {
+        Values::Included
     }
 }
 

@@ -289,12 +289,13 @@ impl Splitter {
     }
 
     fn begin(&self, group: GroupId) -> Result<SplitGuard<'_>, SplitError> {
-        match self.in_progress.lock().insert(group) {
-            true => Ok(SplitGuard {
+        if self.in_progress.lock().insert(group) {
+            Ok(SplitGuard {
                 splitter: self,
                 group,
-            }),
-            false => Err(SplitError::InProgress),
+            })
+        } else {
+            Err(SplitError::InProgress)
         }
     }
 
@@ -388,9 +389,10 @@ fn validate_keys(region: &Region, keys: Vec<Bytes>) -> Result<Vec<Bytes>, SplitE
         }
         let at_border = key.as_bytes() == bounds.start || key.as_bytes() == bounds.end;
         let bounds = bounds.to_string();
-        return Err(match at_border {
-            true => SplitError::KeyAtBorder { key, bounds },
-            false => SplitError::KeyOutside { key, bounds },
+        return Err(if at_border {
+            SplitError::KeyAtBorder { key, bounds }
+        } else {
+            SplitError::KeyOutside { key, bounds }
         });
     }
     Ok(keys)

@@ -59,9 +59,10 @@ impl AccessCheck<'_> {
     }
 
     fn scan(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Result<(), Denial> {
-        match is_reverse {
-            false => self.range(Read, start, end),
-            true => self.range(Read, end, start),
+        if is_reverse {
+            self.range(Read, end, start)
+        } else {
+            self.range(Read, start, end)
         }
     }
 
@@ -136,9 +137,10 @@ guarded! { raw, |it, needs|
     store::RawPutIfRequest => needs.keys(Write, [&it.key]),
     store::RawRemoveRequest => needs.keys(Write, &it.keys),
     store::RawExpireRequest => needs.keys(Write, [&it.key]),
-    store::RawTransactRequest => match it.has_keyspaces {
-        true => AccessCheck(needs.0, Family::KeyspaceRaw).transaction(&it.command),
-        false => needs.transaction(&it.command),
+    store::RawTransactRequest => if it.has_keyspaces {
+        AccessCheck(needs.0, Family::KeyspaceRaw).transaction(&it.command)
+    } else {
+        needs.transaction(&it.command)
     },
     store::RawWriteRequest => needs
         .keys(Write, it.mutations.iter().map(|mutation| &mutation.key))

@@ -117,9 +117,10 @@ async fn respond<C: Call>(
         .context()
         .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
     let platform = &calls.shared.platform;
-    let mut served = match call.is_long_poll() {
-        true => None,
-        false => call_guard::<C>(calls, id, region, platform.now()),
+    let mut served = if call.is_long_poll() {
+        None
+    } else {
+        call_guard::<C>(calls, id, region, platform.now())
     };
     let outcome = call.execute(service, deadline).await;
     if let Some(served) = &mut served {

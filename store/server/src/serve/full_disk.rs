@@ -41,9 +41,10 @@ impl Calls {
         target: &Target,
         command: &Locking,
     ) -> Result<(), RegionError> {
-        match self.shared.platform.disk_is_low() && extends_transaction(command) {
-            true => Err(self.no_space(target)),
-            false => Ok(()),
+        if self.shared.platform.disk_is_low() && extends_transaction(command) {
+            Err(self.no_space(target))
+        } else {
+            Ok(())
         }
     }
 }
@@ -100,12 +101,13 @@ fn extends_transaction(command: &Locking) -> bool {
 /// Returns the error for a write that needs space on a full disk. The error is retryable while
 /// another of the region's `peers` may still take over, and final once the shortage persists.
 fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
-    match peers < 2 || lasts {
-        true => RegionError::DiskFull { store },
-        false => RegionError::Busy {
+    if peers < 2 || lasts {
+        RegionError::DiskFull { store }
+    } else {
+        RegionError::Busy {
             reason: "the disk is full, and leadership is moving to another store",
             wait: TRANSFER_RETRY_DELAY,
-        },
+        }
     }
 }
 

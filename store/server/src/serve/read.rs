@@ -271,9 +271,12 @@ impl Calls {
             fits
         };
         let platform = self.shared.platform.as_ref();
-        let snapshot = || match planted(Mutant::StaleRead) {
-            true => platform.lsm().flushed_snapshot(),
-            false => platform.lsm().snapshot(),
+        let snapshot = || {
+            if planted(Mutant::StaleRead) {
+                platform.lsm().flushed_snapshot()
+            } else {
+                platform.lsm().snapshot()
+            }
         };
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
@@ -364,9 +367,10 @@ impl Calls {
         let mut regions = vec![Arc::clone(region)];
         while regions.len() <= cut_off && regions.len() < RETURNED_REGIONS_MAX {
             let last = regions.last().expect("one at least");
-            let next = match last.end.is_empty() {
-                true => None,
-                false => self.shared.platform.directory().find(&last.end),
+            let next = if last.end.is_empty() {
+                None
+            } else {
+                self.shared.platform.directory().find(&last.end)
             };
             let state = next.and_then(|entry| entry.view().state.clone());
             match state {

@@ -10,9 +10,10 @@ use tinykv_machine::raw::read::Order;
 use tinykv_proto::kvrpcpb as pb;
 
 pub(crate) fn scan_order(reverse: bool) -> Order {
-    match reverse {
-        false => Order::Forward,
-        true => Order::Reverse,
+    if reverse {
+        Order::Reverse
+    } else {
+        Order::Forward
     }
 }
 
@@ -27,9 +28,10 @@ pub(crate) fn complete_ranges(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::
     let next = next.chain([Bytes::new()]);
     let ranges = ranges.iter().zip(next).map(|(range, next)| pb::KeyRange {
         start_key: range.start_key.clone(),
-        end_key: match range.end_key.is_empty() && is_ahead(&next, &range.start_key) {
-            true => next,
-            false => range.end_key.clone(),
+        end_key: if range.end_key.is_empty() && is_ahead(&next, &range.start_key) {
+            next
+        } else {
+            range.end_key.clone()
         },
     });
     ranges.collect()

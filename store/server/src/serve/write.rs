@@ -99,9 +99,10 @@ impl Calls {
             return Err(self.no_space(target).into());
         }
         let keys = load::keys_written(operation);
-        let spans = match entry.traffic().is_watched() {
-            true => load::spans_written(operation),
-            false => Vec::new(),
+        let spans = if entry.traffic().is_watched() {
+            load::spans_written(operation)
+        } else {
+            Vec::new()
         };
         let len = command.encoded_len();
         let clock = || self.shared.platform.now();
@@ -140,13 +141,14 @@ impl Calls {
             platform: platform.as_ref(),
             pending: Some((outcome, held)),
         };
-        let outcome = match is_open {
-            false => proposal.outcome().await,
-            true => tokio::select! {
+        let outcome = if is_open {
+            tokio::select! {
                 biased;
                 outcome = proposal.outcome() => outcome,
                 () = sleep(deadline.saturating_sub(platform.now())) => Outcome::Undetermined(UndeterminedReason::DeadlineExceeded),
-            },
+            }
+        } else {
+            proposal.outcome().await
         };
         match outcome {
             Outcome::Ok(Answer::Applied { reply, .. }) => {

@@ -192,9 +192,10 @@ impl<'a> Evaluation<'a> {
         let mut has_long_call = false;
         for call in calls {
             let (mut touched, work_before) = (Vec::new(), self.work);
-            let step = match has_long_call || self.is_full() || !ids.insert(call.id) {
-                true => Step::Later,
-                false => self.run_call(call, &mut touched),
+            let step = if has_long_call || self.is_full() || !ids.insert(call.id) {
+                Step::Later
+            } else {
+                self.run_call(call, &mut touched)
             };
             has_long_call |= matches!(step, Step::TooLong);
             let is_heavy =

@@ -165,9 +165,10 @@ impl UnitService {
         let platform = &self.shared.platform;
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(Overload::NoTurn)?;
         let (running, now) = (self.state.long_calls.begin(calls[0].id), platform.now());
-        let start_by = match group.is_promoted {
-            true => now + PROMOTED_WAIT_MAX,
-            false => group.jobs[0].wait.start_by,
+        let start_by = if group.is_promoted {
+            now + PROMOTED_WAIT_MAX
+        } else {
+            group.jobs[0].wait.start_by
         };
         let _slot = self.acquire_slot(Lane::LongUnits, start_by).await?;
         let deadline = now + LONG_TIME_MAX;

@@ -187,9 +187,10 @@ fn evaluate(
         pace
     };
     let state = view.machine_state()?;
-    let form = match state.is_watched(Family::Raw) {
-        true => StringForm::Whole,
-        false => form,
+    let form = if state.is_watched(Family::Raw) {
+        StringForm::Whole
+    } else {
+        form
     };
     let reached = state.time;
     // Never 0, because unused pages are collected only in regions that have a time.

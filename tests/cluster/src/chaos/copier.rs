@@ -117,9 +117,10 @@ impl Copier {
             keys: mirror.values.len() as u64,
             ..mirror.report
         };
-        match [report.kills, report.acknowledged, report.keys].contains(&0) {
-            true => Err(format!("the copy checked nothing: {report:?}").into()),
-            false => Ok(report),
+        if [report.kills, report.acknowledged, report.keys].contains(&0) {
+            Err(format!("the copy checked nothing: {report:?}").into())
+        } else {
+            Ok(report)
         }
     }
 }

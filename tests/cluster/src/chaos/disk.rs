@@ -140,9 +140,10 @@ impl Disk {
             // SAFETY: the descriptor is open.
             let done = more > 0
                 && unsafe { libc::fallocate(ballast.as_raw_fd(), 0, end as i64, more as i64) } == 0;
-            match done {
-                true => end += more,
-                false => piece /= 2,
+            if done {
+                end += more;
+            } else {
+                piece /= 2
             }
         }
         if leave > 0 {

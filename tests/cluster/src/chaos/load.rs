@@ -358,9 +358,10 @@ impl Caller {
             (Action::Put(value), Outcome::Done) => Some(value.clone()),
             (Action::Delete, Outcome::Done) => None,
             (Action::CompareAndSwap { new, .. }, Outcome::Swapped { swapped, previous }) => {
-                match swapped {
-                    true => Some(new.clone()),
-                    false => previous,
+                if swapped {
+                    Some(new.clone())
+                } else {
+                    previous
                 }
             }
             _ => return,

@@ -56,9 +56,10 @@ impl Tellers {
             let (bank, mut random) = (Arc::clone(&bank), random.fork());
             tasks.spawn(async move {
                 while !bank.is_closing.load(Ordering::Relaxed) {
-                    let _failures_are_in_the_history = match random.chance(30) {
-                        true => bank.read_snapshot_twice(&client, &mut random).await,
-                        false => Box::pin(bank.transact(&client, &mut random)).await,
+                    let _failures_are_in_the_history = if random.chance(30) {
+                        bank.read_snapshot_twice(&client, &mut random).await
+                    } else {
+                        Box::pin(bank.transact(&client, &mut random)).await
                     };
                     sleep(Duration::from_millis(random.below(80))).await;
                 }
@@ -112,9 +113,10 @@ impl Bank {
         let begun = self.opened.elapsed();
         let job = Job::generate(random, begun, &self.accounts);
         let is_pessimistic = job.is_pessimistic || random.chance(3) && !job.is_blind;
-        let open = match is_pessimistic {
-            true => client.begin_pessimistic().await?,
-            false => client.begin().await?,
+        let open = if is_pessimistic {
+            client.begin_pessimistic().await?
+        } else {
+            client.begin().await?
         };
         let start = open.timestamp().0;
         let (mut found, mut writes) = (Vec::new(), Vec::new());
@@ -164,9 +166,10 @@ impl Bank {
             acknowledged_at: None,
         });
         // Abandon some commits midway.
-        let patience = match random.chance(10) {
-            true => Duration::from_micros(random.below(3_000)),
-            false => AUDIT_DEADLINE,
+        let patience = if random.chance(10) {
+            Duration::from_micros(random.below(3_000))
+        } else {
+            AUDIT_DEADLINE
         };
         match timeout(patience, Box::pin(open.commit())).await {
             Ok(Ok(at)) => {

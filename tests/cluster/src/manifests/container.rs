@@ -113,9 +113,10 @@ impl<'a> Container<'a> {
         let output = command.output()?;
         let [printed, errors] =
             [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-        match output.status.success() {
-            true => Ok(printed.into_owned()),
-            false => Err(format!("{command:?}: {printed}{errors}{}", self.log()).into()),
+        if output.status.success() {
+            Ok(printed.into_owned())
+        } else {
+            Err(format!("{command:?}: {printed}{errors}{}", self.log()).into())
         }
     }
 

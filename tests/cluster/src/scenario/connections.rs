@@ -106,10 +106,11 @@ fn call_all(clients: &mut [Connection], words: &[&str], expected: &Answer) -> io
 
 /// Returns an error unless `found` equals `expected`.
 pub(super) fn expect(found: &Answer, expected: &Answer) -> io::Result<()> {
-    match found == expected {
-        true => Ok(()),
-        false => Err(io::Error::other(format!(
+    if found == expected {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!(
             "{found:?} instead of {expected:?}"
-        ))),
+        )))
     }
 }

@@ -155,13 +155,14 @@ async fn drain_store(cluster: &Cluster, id: u64) -> Result<(), String> {
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = command.output().await.map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "store drain --wait ended with {}: {}",
             output.status,
             String::from_utf8_lossy(&output.stderr)
-        )),
+        ))
     }
 }
 

@@ -155,14 +155,15 @@ pub(super) async fn wait_for_success(child: Child, what: &str) -> Result<(), Str
     let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
     let output = output.map_err(|_| format!("{what} did not end"))?;
     let output = output.map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "{what} ended with {}: {}{}",
             output.status,
             String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
-        )),
+        ))
     }
 }
 

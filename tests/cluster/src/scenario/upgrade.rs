@@ -77,9 +77,10 @@ async fn run(
         for node in cluster.nodes() {
             let begin = Instant::now();
             let asks_once = cluster.program(node) == old && matches!(node, Node::Store(_));
-            let replaced = match asks_once {
-                true => replace_leaderless(cluster, node, program).await,
-                false => replace(cluster, node, program).await,
+            let replaced = if asks_once {
+                replace_leaderless(cluster, node, program).await
+            } else {
+                replace(cluster, node, program).await
             };
             replaced.map_err(|problem| format!("{node:?} to {}: {problem}", program.display()))?;
             report.replaced += 1;
@@ -135,9 +136,10 @@ async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
         .output()
         .await
         .map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(format!("{arguments:?}: {output:?}")),
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(format!("{arguments:?}: {output:?}"))
     }
 }
 

@@ -89,9 +89,10 @@ impl Report {
 
     /// Records a figure that depends on the machine, and so never fails the run.
     pub(super) fn record_target(&mut self, name: &str, measured: f64, aim: f64) {
-        let verdict = match measured <= aim {
-            true => "ok",
-            false => "above the aim",
+        let verdict = if measured <= aim {
+            "ok"
+        } else {
+            "above the aim"
         };
         self.add(name, Some(measured), aim, verdict);
     }

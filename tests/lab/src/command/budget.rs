@@ -33,9 +33,10 @@ pub(crate) fn main(args: Args) -> ExitCode {
     program::run(async {
         let settings = Settings {
             binary: program::ctl_or(args.ctl.as_deref())?,
-            rows: match args.only.is_empty() {
-                true => Row::value_variants().to_vec(),
-                false => args.only,
+            rows: if args.only.is_empty() {
+                Row::value_variants().to_vec()
+            } else {
+                args.only
             },
             seconds: args.seconds,
             warm_up_seconds: args.warm_up,

@@ -175,9 +175,10 @@ async fn join<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
                 *done = Some(output);
             }
         }
-        match done.iter().all(Option::is_some) {
-            true => std::task::Poll::Ready(()),
-            false => std::task::Poll::Pending,
+        if done.iter().all(Option::is_some) {
+            std::task::Poll::Ready(())
+        } else {
+            std::task::Poll::Pending
         }
     })
     .await;
@@ -245,9 +246,10 @@ impl TempMount {
 
 impl Drop for TempMount {
     fn drop(&mut self) {
-        let dir = match self.dir.ends_with("volume") {
-            true => self.dir.parent().unwrap_or(&self.dir),
-            false => &self.dir,
+        let dir = if self.dir.ends_with("volume") {
+            self.dir.parent().unwrap_or(&self.dir)
+        } else {
+            &self.dir
         };
         if let Err(problem) = command("umount", &[&dir.to_string_lossy()]) {
             println!("{problem}");
@@ -258,12 +260,13 @@ impl Drop for TempMount {
 fn command(program: &str, arguments: &[&str]) -> Result<(), String> {
     let output = Command::new(program).args(arguments).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "{program} {}: {}",
             arguments.join(" "),
             String::from_utf8_lossy(&output.stderr).trim()
-        )),
+        ))
     }
 }

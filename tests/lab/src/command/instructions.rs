@@ -74,12 +74,13 @@ fn compare(counted: &InstructionCounts, stored: &InstructionCounts) -> Result<()
             more.push(work.as_str());
         }
     }
-    match more.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if more.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "{} takes more than before. If that is meant: \
              cargo run -p tinykv-lab -- instructions --renew",
             more.join(", ")
-        )),
+        ))
     }
 }

@@ -137,8 +137,9 @@ fn ctl(cluster: &Cluster, line: &str) -> Outcome<String> {
         .current_dir(cluster.log_dir())
         .env("XDG_CONFIG_HOME", cluster.log_dir())
         .output()?;
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout)?),
-        false => Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)).into()),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout)?)
+    } else {
+        Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)).into())
     }
 }

@@ -32,9 +32,10 @@ pub(crate) fn serve(followers: &[u16]) -> io::Result<()> {
         batch: vec![0; BATCH_BYTES_MAX],
         acknowledged: 0,
     };
-    match followers.is_empty() {
-        true => follow(source, log),
-        false => lead(source, log, followers),
+    if followers.is_empty() {
+        follow(source, log)
+    } else {
+        lead(source, log, followers)
     }
 }
 

@@ -120,9 +120,10 @@ impl Run<'_> {
             // Only half of the value is random, so that the rest is compressible.
             random.fill(&mut value[..VALUE_BYTES / 2]);
             let is_synced = random.chance(1000);
-            let durability = match is_synced {
-                true => Durability::Synced,
-                false => Durability::Buffered,
+            let durability = if is_synced {
+                Durability::Synced
+            } else {
+                Durability::Buffered
             };
             before = self.env.now();
             self.store.put(key, value, durability)?;

@@ -70,11 +70,12 @@ impl Journals {
             .writes
             .entry((group, index))
             .or_insert_with(|| writes.clone());
-        match *first == writes {
-            true => Ok(()),
-            false => Err(format!(
+        if *first == writes {
+            Ok(())
+        } else {
+            Err(format!(
                 "W2: group {group} recorded {first:?} at index {index}, and now {writes:?}"
-            )),
+            ))
         }
     }
 

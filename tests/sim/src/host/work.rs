@@ -65,9 +65,10 @@ impl<S: StateMachine> Host<S> {
             return;
         };
         let thread = &mut running.shards.threads[number];
-        match thread.shard.awaits_log() {
-            true => self.push(context, number, Event::Persisted(token)),
-            false => thread.inbox.push(Event::Persisted(token)),
+        if thread.shard.awaits_log() {
+            self.push(context, number, Event::Persisted(token))
+        } else {
+            thread.inbox.push(Event::Persisted(token))
         }
     }
 
@@ -84,9 +85,10 @@ impl<S: StateMachine> Host<S> {
             return;
         };
         if !std::mem::replace(&mut running.shards.threads[number].run_scheduled, true) {
-            let lag = match self.shard_count > 1 && context.random.chance(LAG_ONE_IN) {
-                true => Duration::from_micros(context.random.below(20_000)),
-                false => Duration::ZERO,
+            let lag = if self.shard_count > 1 && context.random.chance(LAG_ONE_IN) {
+                Duration::from_micros(context.random.below(20_000))
+            } else {
+                Duration::ZERO
             };
             context.after(RUN_DELAY + lag, self.id, self.life, Work::Run(number));
         }
@@ -406,9 +408,10 @@ impl<S: StateMachine> Host<S> {
                 .env
                 .crash_at(self.computer.env.io_count() + ios);
         }
-        let wait = match context.random.chance(4) {
-            true => Duration::from_micros(context.random.between(1_000, 200_000)),
-            false => FETCH_DELAY,
+        let wait = if context.random.chance(4) {
+            Duration::from_micros(context.random.between(1_000, 200_000))
+        } else {
+            FETCH_DELAY
         };
         context.after(wait, self.id, self.life, Work::Job(job));
     }

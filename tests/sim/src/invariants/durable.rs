@@ -124,9 +124,10 @@ impl Durable {
                         // discarded.
                         let is_beyond = upto.index >= kept.last.index;
                         let rest = last(group).filter(|_| !is_beyond);
-                        kept.last = match is_beyond {
-                            true => *upto,
-                            false => rest.unwrap_or(kept.last),
+                        kept.last = if is_beyond {
+                            *upto
+                        } else {
+                            rest.unwrap_or(kept.last)
                         };
                     }
                 }
@@ -169,11 +170,12 @@ impl Durable {
         let has_other_vote = before.term == hard_state.term
             && before.vote.is_some()
             && before.vote != hard_state.vote;
-        match hard_state.term < before.term || has_other_vote {
-            true => Err(format!(
+        if hard_state.term < before.term || has_other_vote {
+            Err(format!(
                 "R5: store {store} wrote {hard_state:?} of group {group} after {before:?}"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -240,12 +242,13 @@ impl Durable {
             }
             _ => false,
         };
-        match is_promise && self.damaged.contains(&(group, from.id)) {
-            true => Err(format!(
+        if is_promise && self.damaged.contains(&(group, from.id)) {
+            Err(format!(
                 "D6: damaged peer {} of group {group} says {raft:?}",
                 from.id
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -271,12 +274,13 @@ impl Durable {
             }
         }
         let known = self.votes.entry((group, voter, term)).or_insert(candidate);
-        match *known == candidate {
-            true => Ok(()),
-            false => Err(format!(
+        if *known == candidate {
+            Ok(())
+        } else {
+            Err(format!(
                 "R5: peer {voter} of group {group} votes for {known} and for {candidate} in term \
                  {term}"
-            )),
+            ))
         }
     }
 
@@ -297,12 +301,13 @@ impl Durable {
             let votes = voters.iter().filter(|peer| granted(peer)).count();
             voters.is_empty() || votes > voters.len() / 2
         });
-        match elected {
-            true => Ok(()),
-            false => Err(format!(
+        if elected {
+            Ok(())
+        } else {
+            Err(format!(
                 "R8: peer {leader} leads group {group} in term {term} without a majority of \
                  {configuration:?}"
-            )),
+            ))
         }
     }
 

@@ -79,11 +79,12 @@ impl Placement {
         };
         let passed = now.saturating_sub(at);
         let most = (passed + passed / 20).as_millis() as u64 + 2;
-        match of == term && last.physical_ms > served + most {
-            true => Err(format!(
+        if of == term && last.physical_ms > served + most {
+            Err(format!(
                 "C3: {last:?} is served {passed:?} after millisecond {served} in term {term}"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -187,11 +188,12 @@ impl Placement {
         let staying = staying.filter(|other| !goes(other.id) && other.role == PeerRole::Voter);
         let voters = staying.count() + promoted;
         // An order may remove the leader only if it also promotes another voter.
-        match voters == 0 || (goes(PeerId(leader)) && promoted == 0) {
-            true => Err(format!(
+        if voters == 0 || (goes(PeerId(leader)) && promoted == 0) {
+            Err(format!(
                 "M10: {order:?} would remove the leader or the last voter of {region:?}"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

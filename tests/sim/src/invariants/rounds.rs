@@ -276,9 +276,12 @@ impl LeaderTerm {
     /// Returns the last round acknowledged by a majority of both the incoming and the outgoing
     /// voters.
     fn confirmed(&self, configuration: &Configuration) -> Option<Seq> {
-        let echoed = |peer: &PeerId| match *peer == self.leader {
-            true => self.last(),
-            false => self.acknowledged.get(peer).map_or(Seq(0), |(_, seq)| *seq),
+        let echoed = |peer: &PeerId| {
+            if *peer == self.leader {
+                self.last()
+            } else {
+                self.acknowledged.get(peer).map_or(Seq(0), |(_, seq)| *seq)
+            }
         };
         let reached = |voters: &BTreeSet<PeerId>| {
             let mut all: Vec<Seq> = voters.iter().map(echoed).collect();

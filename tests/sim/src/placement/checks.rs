@@ -123,9 +123,10 @@ impl Member {
             context.trace(format_args!("heartbeat refused: {}", error.message));
             context
                 .report
-                .probe(match error.message.contains("was heard in term") {
-                    true => "heartbeat_of_a_deposed_leader_refused",
-                    false => "outdated_heartbeat_refused",
+                .probe(if error.message.contains("was heard in term") {
+                    "heartbeat_of_a_deposed_leader_refused"
+                } else {
+                    "outdated_heartbeat_refused"
                 });
             return Ok(());
         }

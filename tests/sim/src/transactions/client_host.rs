@@ -58,9 +58,10 @@ impl ClientHost {
     /// Returns a lifetime for a lock that is usually shorter than the client's, so that other clients
     /// end its transactions within a seed.
     fn lock_ttl(&self, requested: u64) -> u64 {
-        match self.net.chance(10) {
-            true => requested,
-            false => 200 + self.net.random_below(2_000),
+        if self.net.chance(10) {
+            requested
+        } else {
+            200 + self.net.random_below(2_000)
         }
     }
 

@@ -23,9 +23,10 @@ impl Teller {
 
     /// Fails at random, to simulate a teller that crashes between two messages.
     pub(super) fn maybe_crash(&self) -> Result<(), CallFailed> {
-        match self.net.chance(20) {
-            true => Err(CallFailed),
-            false => Ok(()),
+        if self.net.chance(20) {
+            Err(CallFailed)
+        } else {
+            Ok(())
         }
     }
 
@@ -34,9 +35,10 @@ impl Teller {
             try_one_pc: true,
             ..self.prewrite(plan, &plan.writes)
         };
-        let refused_until = match self.net.chance(2) {
-            true => self.abandon(&plan.writes[0].key, request.clone()).await?,
-            false => 0,
+        let refused_until = if self.net.chance(2) {
+            self.abandon(&plan.writes[0].key, request.clone()).await?
+        } else {
+            0
         };
         let commit = self
             .lock(&plan.writes[0].key, request.clone())
@@ -53,9 +55,10 @@ impl Teller {
         let fate = TransactionStatus::Committed(commit);
         self.history
             .record_outcome(plan.number, fate, Some(self.net.now()));
-        match self.net.chance(4) {
-            true => self.replay(&plan.writes[0].key, request, commit).await,
-            false => Ok(()),
+        if self.net.chance(4) {
+            self.replay(&plan.writes[0].key, request, commit).await
+        } else {
+            Ok(())
         }
     }
 
@@ -93,9 +96,10 @@ impl Teller {
             assert_eq!(answer.one_pc_commit_ts, commit, "X3: the replay for {key}");
             let versions = version.zip(self.net.range_version(key));
             self.history
-                .probe(match versions.is_some_and(|(old, new)| old < new) {
-                    true => "one_phase_replayed_in_a_new_range",
-                    false => "one_phase_replayed",
+                .probe(if versions.is_some_and(|(old, new)| old < new) {
+                    "one_phase_replayed_in_a_new_range"
+                } else {
+                    "one_phase_replayed"
                 });
         }
         Ok(())
@@ -179,9 +183,10 @@ impl Teller {
             };
             if let Some(conflict) = &error.conflict {
                 self.history
-                    .probe(match conflict.conflict_ts == request.start_version {
-                        true => "prewrite_after_rollback",
-                        false => "transaction_conflict",
+                    .probe(if conflict.conflict_ts == request.start_version {
+                        "prewrite_after_rollback"
+                    } else {
+                        "transaction_conflict"
                     });
             }
             if error.already_exist.is_some() {

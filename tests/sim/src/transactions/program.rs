@@ -73,9 +73,10 @@ impl Teller {
     ) -> Result<(), CallFailed> {
         let begun = self.net.now();
         let is_pessimistic = job.is_pessimistic || self.net.chance(3) && !job.is_blind;
-        let transaction = match is_pessimistic {
-            true => client.begin_pessimistic().await?,
-            false => client.begin().await?,
+        let transaction = if is_pessimistic {
+            client.begin_pessimistic().await?
+        } else {
+            client.begin().await?
         };
         let start = transaction.timestamp().0;
         let (mut found, mut writes) = (Vec::new(), Vec::new());

@@ -216,13 +216,12 @@ impl Teller {
         if is_pessimistic && self.net.chance(4) {
             self.expire_pessimistic_lock(&plan).await?;
         }
-        match plan.writes.is_empty() {
-            true => {
-                let fate = TransactionStatus::Committed(start);
-                self.history.record_outcome(plan.number, fate, None);
-                Ok(())
-            }
-            false => self.commit(&plan).await,
+        if plan.writes.is_empty() {
+            let fate = TransactionStatus::Committed(start);
+            self.history.record_outcome(plan.number, fate, None);
+            Ok(())
+        } else {
+            self.commit(&plan).await
         }
     }
 
@@ -302,9 +301,10 @@ impl Teller {
         let request = pb::ResolveLockRequest {
             start_version: lock.lock_version,
             commit_version: status.commit_version,
-            keys: match self.net.chance(2) {
-                true => vec![lock.key],
-                false => Vec::new(),
+            keys: if self.net.chance(2) {
+                vec![lock.key]
+            } else {
+                Vec::new()
             },
             ..pb::ResolveLockRequest::default()
         };

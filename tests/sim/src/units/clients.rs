@@ -109,9 +109,10 @@ impl Application {
         let Some(result) = self.call(pipeline).await.pop() else {
             return;
         };
-        match key == "fields" && self.net.chance(2) {
-            true => drop(self.reply(self.set_all_fields()).await),
-            false => self.pause(60).await,
+        if key == "fields" && self.net.chance(2) {
+            drop(self.reply(self.set_all_fields()).await)
+        } else {
+            self.pause(60).await
         }
         let watch = Some(Watch {
             checks: result.observed,
@@ -161,9 +162,10 @@ impl Application {
 
     /// Runs a script that reads or writes an undeclared key without the grant for it (U6).
     async fn exceed_grants(&self) {
-        let command = match self.net.chance(2) {
-            true => format!("EVALSHA deny 1 queue GET {SECRET}"),
-            false => format!("EVALSHA deny 1 queue RPUSH {SIGNALS} {}", self.value()),
+        let command = if self.net.chance(2) {
+            format!("EVALSHA deny 1 queue GET {SECRET}")
+        } else {
+            format!("EVALSHA deny 1 queue RPUSH {SIGNALS} {}", self.value())
         };
         let pipeline = Pipeline {
             grants: Some(grants()),

@@ -226,10 +226,13 @@ impl<'a> Model<'a> {
                 self.volatile.insert((key, Some(field)));
                 "1".to_owned()
             }
-            ("HPERSIST", [.., field]) => match self.volatile.remove(&(key, Some(field))) {
-                true => "1".to_owned(),
-                false => "-1".to_owned(),
-            },
+            ("HPERSIST", [.., field]) => {
+                if self.volatile.remove(&(key, Some(field))) {
+                    "1".to_owned()
+                } else {
+                    "-1".to_owned()
+                }
+            }
             _ => panic!("the model lacks {name}"),
         })
     }

@@ -21,19 +21,20 @@ impl Application {
     /// Reads a key or a field just after its expiry, which a script removes just before.
     pub(super) async fn race_expiry(&self) {
         let value = self.value();
-        let (key, write, expire, persist) = match self.net.chance(3) {
-            true => (
+        let (key, write, expire, persist) = if self.net.chance(3) {
+            (
                 "cache",
                 format!("RPUSH cache {value}"),
                 "PEXPIRE cache 20",
                 "PERSIST cache",
-            ),
-            false => (
+            )
+        } else {
+            (
                 "online",
                 format!("HSET online f0 {value} f2 {value}"),
                 "HPEXPIRE online 20 FIELDS 1 f0",
                 "HPERSIST online FIELDS 1 f0",
-            ),
+            )
         };
         let units = vec![vec![write, expire.to_owned()]];
         self.call(Pipeline {

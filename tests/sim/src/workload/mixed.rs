@@ -113,16 +113,20 @@ impl Mixed {
         let one = self.pick(|this| &this.all);
         let other = self.pick(|this| &this.all);
         let (from, upto) = (one.clone().min(other.clone()), one.max(other));
-        let or_none = |bound: String, random: &mut Prng| match random.chance(3) {
-            true => String::new(),
-            false => bound,
+        let or_none = |bound: String, random: &mut Prng| {
+            if random.chance(3) {
+                String::new()
+            } else {
+                bound
+            }
         };
         ClientOperation::Scan {
             from: or_none(from, &mut self.random),
             upto: or_none(upto, &mut self.random),
-            direction: match self.random.chance(3) {
-                true => Direction::Reverse,
-                false => Direction::Forward,
+            direction: if self.random.chance(3) {
+                Direction::Reverse
+            } else {
+                Direction::Forward
             },
             limit: self.random.chance(4).then(|| self.random.between(1, 4)),
         }

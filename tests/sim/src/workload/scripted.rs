@@ -164,16 +164,18 @@ impl Scripted {
     /// Returns the next step of a transfer: a read of an account, or a compare-and-swap on the
     /// value read.
     fn transfer(&mut self, client: usize, transfer: &Transfer) -> ClientOperation {
-        let account = match transfer.taken {
-            true => &transfer.to,
-            false => &transfer.from,
+        let account = if transfer.taken {
+            &transfer.to
+        } else {
+            &transfer.from
         };
         let Some(held) = &transfer.read else {
             return ClientOperation::get(account);
         };
-        let change = match transfer.taken {
-            true => transfer.amount,
-            false => -transfer.amount,
+        let change = if transfer.taken {
+            transfer.amount
+        } else {
+            -transfer.amount
         };
         let new = format!("{}@{}", balance(held.as_ref()) + change, self.tag(client));
         let expected = held.clone();
@@ -212,12 +214,11 @@ impl Scripted {
     fn hot(&mut self, client: usize, key: &str) -> ClientOperation {
         self.actors[client].script = Script::Hot;
         self.at_hot_key.insert(client);
-        match self.actors[client].random.chance(3) {
-            true => ClientOperation::get(key),
-            false => {
-                let tag = self.tag(client);
-                write_to(key, tag)
-            }
+        if self.actors[client].random.chance(3) {
+            ClientOperation::get(key)
+        } else {
+            let tag = self.tag(client);
+            write_to(key, tag)
         }
     }
 
@@ -230,9 +231,10 @@ impl Scripted {
             return ClientOperation::Scan {
                 from: registers[at].clone(),
                 upto: registers.get(at + 3).cloned().unwrap_or_default(),
-                direction: match reverse {
-                    true => Direction::Reverse,
-                    false => Direction::Forward,
+                direction: if reverse {
+                    Direction::Reverse
+                } else {
+                    Direction::Forward
                 },
                 limit: None,
             };

@@ -121,9 +121,10 @@ fn drain_request(store: StoreId, leaving: Leaving) -> Question {
 
 /// Builds a request that toggles leader eviction for `store`.
 fn evict_leaders(state: &State, store: StoreId) -> Question {
-    let eviction = match state.evicted_stores().contains(&store) {
-        true => Eviction::End,
-        false => Eviction::Begin,
+    let eviction = if state.evicted_stores().contains(&store) {
+        Eviction::End
+    } else {
+        Eviction::Begin
     };
     Question::EvictLeaders(EvictLeadersRequest {
         store_id: store.0,

@@ -95,9 +95,10 @@ impl World {
         // Start either with one peer per region, as a real store does, and let placement add the
         // others, or with all peers already in place.
         let alone = self.context.random.chance(2);
-        let holders: Vec<StoreId> = match alone {
-            true => vec![first],
-            false => stores.iter().copied().take(PEERS).collect(),
+        let holders: Vec<StoreId> = if alone {
+            vec![first]
+        } else {
+            stores.iter().copied().take(PEERS).collect()
         };
         let mut regions = self.first_regions(&holders);
         let at_bootstrap: Vec<Region> = regions
@@ -114,9 +115,10 @@ impl World {
         self.bootstrap.regions = regions;
         let settings = Settings {
             disconnected_after_ms: 2_000,
-            down_after_ms: match self.context.random.chance(2) {
-                true => 2_500,
-                false => 600_000,
+            down_after_ms: if self.context.random.chance(2) {
+                2_500
+            } else {
+                600_000
             },
             leader_settle_ms: self.context.random.between(100, 3_000),
             gc_life_ms: self.context.random.between(1_000, 5_000),

@@ -132,9 +132,10 @@ impl World {
         let torn = gap_or_overlap(&regions).or_else(|| self.find_stale_peer(&regions));
         let torn = torn.or_else(|| {
             let regions: Vec<Region> = regions.values().cloned().collect();
-            match self.members.is_empty() {
-                true => None,
-                false => self.placement_problem(&regions),
+            if self.members.is_empty() {
+                None
+            } else {
+                self.placement_problem(&regions)
             }
         });
         let torn = torn.or_else(|| self.context.feeds.as_ref()?.pending_work());

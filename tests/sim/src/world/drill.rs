@@ -132,9 +132,10 @@ impl World {
             Some((victim, limit)) => self.check_drill(&drill, victim, limit)?,
         };
         self.drill = Some(drill);
-        match is_over {
-            true => self.safety_until = self.context.now(),
-            false => self.context.schedule.after(POLL_INTERVAL, SimEvent::Drill),
+        if is_over {
+            self.safety_until = self.context.now();
+        } else {
+            self.context.schedule.after(POLL_INTERVAL, SimEvent::Drill)
         }
         Ok(())
     }

@@ -51,9 +51,10 @@ impl World {
     pub(super) fn crash(&mut self, at: StoreId, mode: CrashMode) {
         self.context
             .trace(format_args!("store {at} crashes, {mode:?}"));
-        match self.context.random.chance(4) && self.setup.allows("vanish") {
-            true => self.vanish(at, mode),
-            false => self.stop(at, mode),
+        if self.context.random.chance(4) && self.setup.allows("vanish") {
+            self.vanish(at, mode)
+        } else {
+            self.stop(at, mode)
         }
         let life = self.host(at).life();
         let downtime = self.plan.downtime();

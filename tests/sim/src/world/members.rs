@@ -289,9 +289,12 @@ impl World {
             // The copy from which placement was rebuilt may lack a member that registered late.
             let is_lost = generation_of(member.host.id) < state.generation();
             let is_removed = is_lost || state.has_removed_member(id);
-            (member.has_left != is_removed).then(|| match is_removed {
-                true => format!("member {id} was removed, and its process goes on"),
-                false => format!("D9: member {id} was not removed, and its process has ended"),
+            (member.has_left != is_removed).then(|| {
+                if is_removed {
+                    format!("member {id} was removed, and its process goes on")
+                } else {
+                    format!("D9: member {id} was not removed, and its process has ended")
+                }
             })
         })
     }

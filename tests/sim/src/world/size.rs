@@ -70,9 +70,10 @@ impl Size {
             _ => 0,
         };
         let has_many_regions = random.chance(25);
-        let (keys_times, first_regions, regions_max) = match has_many_regions {
-            true => (6, random.between(10, 30) as usize, 40),
-            false => (1, random.between(1, 3) as usize, 8),
+        let (keys_times, first_regions, regions_max) = if has_many_regions {
+            (6, random.between(10, 30) as usize, 40)
+        } else {
+            (1, random.between(1, 3) as usize, 8)
         };
         let hibernate_after = *random.pick(&[None, Some(5), Some(20)]).unwrap_or(&None);
         Size {

@@ -77,16 +77,18 @@ impl World {
     }
 
     pub(super) fn move_a_peer(&mut self) -> bool {
-        let picked = match self.context.random.chance(3) {
-            true => self.youngest_region(),
-            false => self.pick_region(),
+        let picked = if self.context.random.chance(3) {
+            self.youngest_region()
+        } else {
+            self.pick_region()
         };
         let Some((index, region)) = picked else {
             return false;
         };
-        match self.members.is_empty() {
-            true => self.move_a_peer_of(index, &region),
-            false => self.request_a_move(&region),
+        if self.members.is_empty() {
+            self.move_a_peer_of(index, &region)
+        } else {
+            self.request_a_move(&region)
         }
     }
 
@@ -279,9 +281,10 @@ impl World {
             return false;
         };
         if !self.members.is_empty() {
-            let keys = match self.context.random.chance(4) {
-                true => Vec::new(),
-                false => keys,
+            let keys = if self.context.random.chance(4) {
+                Vec::new()
+            } else {
+                keys
             };
             if self.context.random.chance(2) {
                 return self.request_operator(region.id, ManualRequest::Split { keys });

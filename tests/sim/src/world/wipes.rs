@@ -64,9 +64,10 @@ impl World {
         ));
         self.stores[round].has_left = true;
         for at in [old, member] {
-            match self.context.random.chance(3) {
-                true => self.vanish(at, CrashMode::DropUnsynced),
-                false => self.stop(at, CrashMode::DropUnsynced),
+            if self.context.random.chance(3) {
+                self.vanish(at, CrashMode::DropUnsynced)
+            } else {
+                self.stop(at, CrashMode::DropUnsynced)
             }
         }
         self.start_empty(round)?;
@@ -95,11 +96,14 @@ impl World {
             .filter(|it| !it.has_left)
             .map(|it| &it.host);
         of_members.or_else(|| {
-            stores.find_map(|host| match regions.is_empty() {
-                true => check(host.id, None),
-                false => regions
-                    .keys()
-                    .find_map(|id| check(host.id, host.region(*id).map(|it| &it.region))),
+            stores.find_map(|host| {
+                if regions.is_empty() {
+                    check(host.id, None)
+                } else {
+                    regions
+                        .keys()
+                        .find_map(|id| check(host.id, host.region(*id).map(|it| &it.region)))
+                }
             })
         })
     }

@@ -138,9 +138,10 @@ pub(crate) async fn with_read_protection(
 impl RemoveArgs {
     async fn run(self, removal: Removal, global: &Global) -> Result<(), Failure> {
         let place = Location::open(&self.place.url)?;
-        let (verb, pruned) = match self.yes && !self.dry_run {
-            true => ("removed", place.remove(&removal).await?),
-            false => ("would remove", place.plan_removal(&removal).await?),
+        let (verb, pruned) = if self.yes && !self.dry_run {
+            ("removed", place.remove(&removal).await?)
+        } else {
+            ("would remove", place.plan_removal(&removal).await?)
         };
         let (backups, files) = (
             format_count(pruned.backups.len() as u64, "backup"),
@@ -302,9 +303,10 @@ fn print(output: Output, summaries: &[Summary]) {
                     .unwrap_or("-")
                     .to_owned(),
                 word(it.is_one_moment),
-                match it.is_damaged {
-                    true => "DAMAGED".to_owned(),
-                    false => word(it.is_verified),
+                if it.is_damaged {
+                    "DAMAGED".to_owned()
+                } else {
+                    word(it.is_verified)
                 },
             ]
         },

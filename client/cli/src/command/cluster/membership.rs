@@ -94,14 +94,13 @@ impl Add {
             self.address,
             contacts.join(",")
         ));
-        let seats = match self.wait {
-            false => seats,
-            true => {
-                let not_yet = format!("{} does not vote", self.name);
-                let stage = |seats: &Vec<GroupMember>| self.stage(seats);
-                let look = async || change_members(&link, None).await;
-                poll_until_done(global, &not_yet, "member list", seats, stage, look).await?
-            }
+        let seats = if self.wait {
+            let not_yet = format!("{} does not vote", self.name);
+            let stage = |seats: &Vec<GroupMember>| self.stage(seats);
+            let look = async || change_members(&link, None).await;
+            poll_until_done(global, &not_yet, "member list", seats, stage, look).await?
+        } else {
+            seats
         };
         show(
             global.output(),
@@ -141,9 +140,12 @@ impl Remove {
         if self.wait {
             let not_yet = format!("{name} has not left");
             let id = seat.id;
-            let stage = |seats: &Vec<GroupMember>| match seats.iter().any(|it| it.id == id) {
-                true => Stage::InProgress(vec![format!("{name} is leaving")]),
-                false => Stage::Done,
+            let stage = |seats: &Vec<GroupMember>| {
+                if seats.iter().any(|it| it.id == id) {
+                    Stage::InProgress(vec![format!("{name} is leaving")])
+                } else {
+                    Stage::Done
+                }
             };
             let look = async || change_members(&link, None).await;
             seats = poll_until_done(global, &not_yet, "member list", seats, stage, look).await?;
@@ -197,9 +199,10 @@ async fn find(link: &Link, member: &str) -> Result<GroupMember, Failure> {
 }
 
 fn member_name(seat: &GroupMember) -> String {
-    match seat.name.is_empty() {
-        true => format!("member {}", seat.id),
-        false => seat.name.clone(),
+    if seat.name.is_empty() {
+        format!("member {}", seat.id)
+    } else {
+        seat.name.clone()
     }
 }
 

@@ -149,10 +149,11 @@ impl Split {
                 ))
             })
             .collect::<Result<Vec<Bytes>, Failure>>()?;
-        let groups = match self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
-            true => group_by_region(global, &keys).await?,
+        let groups = if self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
+            group_by_region(global, &keys).await?
+        } else {
             // The placement driver rejects an invalid request with an explanation.
-            false => vec![keys],
+            vec![keys]
         };
         for keys in groups {
             let request = AddOperatorRequest {
@@ -310,9 +311,10 @@ async fn wait_for_operator(
     let mut shown = 0;
     loop {
         let is_running = operator.state == "running";
-        let reached = match is_running {
-            true => operator.step_index as usize + 1,
-            false => operator.steps.len(),
+        let reached = if is_running {
+            operator.step_index as usize + 1
+        } else {
+            operator.steps.len()
         };
         let steps = operator.steps.iter().enumerate();
         for (at, step) in steps.take(reached).skip(shown) {

@@ -102,9 +102,10 @@ impl Recover {
             ),
             Output::Table => {}
         }
-        match report.blocked.is_empty() {
-            true => Ok(()),
-            false => Err(Failure::Quiet),
+        if report.blocked.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::Quiet)
         }
     }
 }
@@ -170,9 +171,10 @@ impl Report {
             self.whole
         ));
         for region in &self.regions {
-            let damaged = match region.was_damaged {
-                true => ", which is marked as damaged",
-                false => "",
+            let damaged = if region.was_damaged {
+                ", which is marked as damaged"
+            } else {
+                ""
             };
             output::print_line(&format!(
                 "region {} ({}) continues from the replica on store {}{damaged}, up to log entry {} of \

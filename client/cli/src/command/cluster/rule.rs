@@ -105,19 +105,16 @@ impl RuleCommand {
                     )));
                 }
                 let change = Change::Remove(rule.prefix.clone());
-                match dry_run {
-                    true => {
-                        simulate::forecast(global, simulate::Change::Rule(request(change))).await
-                    }
-                    false => {
-                        apply(
-                            global,
-                            &rule,
-                            change,
-                            &format!("{} is removed", rule.name()),
-                        )
-                        .await
-                    }
+                if dry_run {
+                    simulate::forecast(global, simulate::Change::Rule(request(change))).await
+                } else {
+                    apply(
+                        global,
+                        &rule,
+                        change,
+                        &format!("{} is removed", rule.name()),
+                    )
+                    .await
                 }
             }
         }

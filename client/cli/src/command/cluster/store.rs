@@ -112,9 +112,10 @@ pub(crate) fn print(output: Output, stores: &[Store]) {
             },
             store.additions_max.to_string(),
             store.regions.to_string(),
-            match store.is_evicted {
-                true => format!("{} (evicted)", store.leaders),
-                false => store.leaders.to_string(),
+            if store.is_evicted {
+                format!("{} (evicted)", store.leaders)
+            } else {
+                store.leaders.to_string()
             },
             output::format_size(store.used_bytes),
             output::format_size(store.available_bytes),

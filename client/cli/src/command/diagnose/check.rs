@@ -76,9 +76,10 @@ impl Check {
             verdict::print(global.output(), &found);
         }
         walked?;
-        match found.iter().all(Verdict::is_equal) {
-            true => Ok(()),
-            false => Err(Failure::Quiet),
+        if found.iter().all(Verdict::is_equal) {
+            Ok(())
+        } else {
+            Err(Failure::Quiet)
         }
     }
 

@@ -161,12 +161,13 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         .iter()
         .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone)
         .filter_map(|store| {
-            let when = match store.is_out_of_space {
-                true => "now".to_owned(),
-                false => format!(
+            let when = if store.is_out_of_space {
+                "now".to_owned()
+            } else {
+                format!(
                     "in {}",
                     format_duration(store.full_in_ms.filter(|ms| *ms < DISK_FULL_IN_MS_MIN)?)
-                ),
+                )
             };
             Some(format!(
                 "store {} is full {when}: add a store, or make its disk larger",

@@ -91,12 +91,13 @@ fn print(overview: &Overview) {
     for note in &overview.notes {
         output::print_line(&format!("  - {note}"));
     }
-    let replicas = match overview.replica_count == overview.replicas_wanted {
-        true => format!("{}", overview.replicas_wanted),
-        false => format!(
+    let replicas = if overview.replica_count == overview.replicas_wanted {
+        format!("{}", overview.replicas_wanted)
+    } else {
+        format!(
             "{} (of {}: limited by the number of stores)",
             overview.replicas_wanted, overview.replica_count
-        ),
+        )
     };
     output::print_line(&format!(
         "regions: {}, of which {} have a leader and all replicas; replicas: {replicas}",

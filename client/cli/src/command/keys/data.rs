@@ -133,9 +133,10 @@ impl Get {
         };
         for key in keys {
             if !self.prefix {
-                let value = match self.keys_only || self.count_only {
-                    true => exists(&client, &key).await?.then(Bytes::new),
-                    false => client.get(key.clone()).await?,
+                let value = if self.keys_only || self.count_only {
+                    exists(&client, &key).await?.then(Bytes::new)
+                } else {
+                    client.get(key.clone()).await?
                 };
                 match value {
                     Some(value) => print(&key, &value),
@@ -203,9 +204,10 @@ impl Del {
         }
         let keys = global.parse_keys(&self.keys)?;
         let client = global.raw_client();
-        let count = match self.dry_run {
-            true => count_existing(&client, keys).await?,
-            false => client.remove(keys).await?,
+        let count = if self.dry_run {
+            count_existing(&client, keys).await?
+        } else {
+            client.remove(keys).await?
         };
         global.print_result(&json!({ "deleted": count }), &count.to_string());
         Ok(())

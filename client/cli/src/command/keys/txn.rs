@@ -108,9 +108,10 @@ impl Get {
             .iter()
             .for_each(|(key, value)| printer.print(key, value));
         printer.end();
-        match is_complete {
-            true => Ok(()),
-            false => Err(Failure::Quiet),
+        if is_complete {
+            Ok(())
+        } else {
+            Err(Failure::Quiet)
         }
     }
 }
@@ -190,9 +191,10 @@ impl Scan {
         let mut scan = snapshot.scan(ScanRequest {
             lower,
             upper,
-            direction: match self.reverse {
-                true => Direction::Reverse,
-                false => Direction::Forward,
+            direction: if self.reverse {
+                Direction::Reverse
+            } else {
+                Direction::Forward
             },
             limit: self.limit,
             ..ScanRequest::default()

@@ -129,9 +129,10 @@ impl Watch {
 
     fn start(&self, (start, end): &(Bytes, Bytes)) -> watch::Watch {
         let request = self.with_resolved(watch::Watch::range(start.clone(), end.clone()));
-        match self.values {
-            true => request.with_values(),
-            false => request,
+        if self.values {
+            request.with_values()
+        } else {
+            request
         }
     }
 

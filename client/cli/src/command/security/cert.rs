@@ -52,12 +52,15 @@ impl Cert {
     pub(crate) fn run(self, global: &Global) -> Result<(), Failure> {
         let authority = Authority(&self.dir);
         let files = |name: &str| vec![authority.certificate(name), authority.key(name)];
-        let absent = |name: &str, way_out: &str| match authority.has(name) {
-            true => Err(Failure::Refused(format!(
-                "{} or its key exists: {way_out}",
-                authority.certificate(name).display()
-            ))),
-            false => Ok(()),
+        let absent = |name: &str, way_out: &str| {
+            if authority.has(name) {
+                Err(Failure::Refused(format!(
+                    "{} or its key exists: {way_out}",
+                    authority.certificate(name).display()
+                )))
+            } else {
+                Ok(())
+            }
         };
         let (written, advice) = match self.command {
             CertCommand::Init { host } => {
@@ -90,12 +93,13 @@ impl Cert {
                 }
                 let host = authority.renewed_hosts(&name, host)?;
                 authority.issue(&name, &host, days)?;
-                match host.is_empty() {
-                    true => (files(&name), "it identifies the user of that name"),
-                    false => (
+                if host.is_empty() {
+                    (files(&name), "it identifies the user of that name")
+                } else {
+                    (
                         files(&name),
                         "it may do everything, so give it to stores and placement members only",
-                    ),
+                    )
                 }
             }
             CertCommand::Rotate => {

@@ -205,9 +205,10 @@ fn new_password(user: &str) -> Result<String, Failure> {
             ));
         }
         let typed = rpassword::prompt_password(format!("New password of {user}: "))?;
-        match typed == rpassword::prompt_password("Once more: ")? {
-            true => Ok(typed),
-            false => Err(io::Error::other("the passwords do not match")),
+        if typed == rpassword::prompt_password("Once more: ")? {
+            Ok(typed)
+        } else {
+            Err(io::Error::other("the passwords do not match"))
         }
     };
     match read() {

@@ -179,12 +179,11 @@ impl Client {
             Step::Settle(locks) => {
                 let writer = Requester::Writer(start);
                 let mut locks = locks.iter();
-                match locks.all(|lock| world.settle(writer, &mut self.met, lock)) {
-                    true => self.commit.on_settled(),
-                    false => {
-                        world.seen.gave_way += 1;
-                        self.commit.on_failure(TransactionError::RolledBack);
-                    }
+                if locks.all(|lock| world.settle(writer, &mut self.met, lock)) {
+                    self.commit.on_settled()
+                } else {
+                    world.seen.gave_way += 1;
+                    self.commit.on_failure(TransactionError::RolledBack);
                 }
             }
             Step::Draw => self.commit.on_drawn(world.timestamp()),

@@ -191,9 +191,10 @@ impl Store {
             && lock.min_commit <= version
             && !passed.contains(&lock.start)
         {
-            return match committed.contains(&lock.start) {
-                true => Ok(lock.value),
-                false => Err(lock.told(key)),
+            return if committed.contains(&lock.start) {
+                Ok(lock.value)
+            } else {
+                Err(lock.told(key))
             };
         }
         let last = cell.versions.range(..=version).next_back();

@@ -61,9 +61,10 @@ pub(super) fn action(command: &Command, selected: i64) -> Result<Action, String>
             else {
                 return Ok(Action::Unknown(database));
             };
-            match command.is_whole && positions.iter().all(|at| is_valid(database, &words[*at])) {
-                true => Action::Apply(database),
-                false => Action::Copy(keys(database, words)),
+            if command.is_whole && positions.iter().all(|at| is_valid(database, &words[*at])) {
+                Action::Apply(database)
+            } else {
+                Action::Copy(keys(database, words))
             }
         }
     })

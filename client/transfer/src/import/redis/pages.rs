@@ -106,9 +106,10 @@ impl Pages {
             });
         }
         self.rank += elements.len();
-        self.is_over = match is_scan {
-            true => self.cursor == "0",
-            false => elements.len() < self.count,
+        self.is_over = if is_scan {
+            self.cursor == "0"
+        } else {
+            elements.len() < self.count
         };
         if let Some(Element::Entry { id, .. }) = elements.last() {
             match id.successor() {

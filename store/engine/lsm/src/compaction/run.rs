@@ -203,9 +203,10 @@ impl Compaction {
         };
         let (mut inputs, mut spared) = (Tables::new(), Vec::new());
         for (level, file) in choice.inputs.iter().filter(|(_, file)| is_read(file)) {
-            match *level > choice.from && gaps.is_empty() && self.may_skip_table(inner, file)? {
-                true => spared.push(file.clone()),
-                false => inputs.push((*level, file.clone())),
+            if *level > choice.from && gaps.is_empty() && self.may_skip_table(inner, file)? {
+                spared.push(file.clone())
+            } else {
+                inputs.push((*level, file.clone()))
             }
         }
         let bytes: u64 = inputs.iter().map(|(_, file)| file.meta().size).sum();

@@ -183,9 +183,10 @@ impl NodePtr {
 
     /// Returns the internal key. The caller must choose a lifetime that does not outlive the entry.
     pub(super) fn key<'a>(self) -> &'a [u8] {
-        let value = match self.node().is_shared() {
-            true => size_of::<Bytes>(),
-            false => 0,
+        let value = if self.node().is_shared() {
+            size_of::<Bytes>()
+        } else {
+            0
         };
         let start = self.address_after(self.links_bytes() + value);
         // SAFETY: the key was written there before the entry was published, and never changes.
@@ -246,9 +247,10 @@ impl Arena {
         let is_shared = value.len() > COPIED_BYTES_MAX;
         let links = height * size_of::<usize>();
         let key_bytes = key[0].len() + key[1].len();
-        let value_bytes = match is_shared {
-            true => size_of::<Bytes>(),
-            false => value.len(),
+        let value_bytes = if is_shared {
+            size_of::<Bytes>()
+        } else {
+            value.len()
         };
         let bytes = size_of::<Node>() + links + key_bytes + value_bytes;
         let start = self.allocate(bytes);

@@ -134,9 +134,10 @@ impl Block {
     /// one, so a scan would otherwise wait for them one by one.
     fn prefetch_from(&self, restart: usize) -> Result<(), Malformed> {
         let start = self.restart(restart)?;
-        let end = match restart + 1 < self.restart_count {
-            true => self.restart(restart + 1)?,
-            false => self.entries_end,
+        let end = if restart + 1 < self.restart_count {
+            self.restart(restart + 1)?
+        } else {
+            self.entries_end
         };
         let bytes = end.saturating_sub(start).min(PREFETCH_BYTES_MAX);
         prefetch(self.bytes[start..].as_ptr(), bytes);

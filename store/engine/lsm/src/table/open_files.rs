@@ -86,9 +86,10 @@ mod tests {
     fn file(env: &SimEnv, number: u64) -> io::Result<FileHandle> {
         let path = format!("/{number}");
         let path = Path::new(&path);
-        match env.exists(path)? {
-            true => env.open(path),
-            false => env.create(path),
+        if env.exists(path)? {
+            env.open(path)
+        } else {
+            env.create(path)
         }
     }
 
@@ -120,9 +121,10 @@ mod tests {
         let attempts = Cell::new(0);
         let opened = files.get(2, || {
             attempts.set(attempts.get() + 1);
-            match files.files.is_empty() {
-                true => file(&env, 2),
-                false => Err(io::Error::from_raw_os_error(24)),
+            if files.files.is_empty() {
+                file(&env, 2)
+            } else {
+                Err(io::Error::from_raw_os_error(24))
             }
         });
         opened.expect("a descriptor is free now");

@@ -221,9 +221,10 @@ impl Manifest {
 
     /// Takes the queued files if the MANIFEST is settled, so that no recovery can need them.
     pub(crate) fn take_unneeded(&mut self) -> Vec<PathBuf> {
-        match self.is_current && self.is_clean {
-            true => std::mem::take(&mut self.unneeded),
-            false => Vec::new(),
+        if self.is_current && self.is_clean {
+            std::mem::take(&mut self.unneeded)
+        } else {
+            Vec::new()
         }
     }
 
@@ -237,9 +238,12 @@ impl Manifest {
         })?;
         let frame = encode_frame(self.number, self.end, &edit.encode())?;
         let written = self.file.write_at(&frame, self.end).map_err(LsmError::from);
-        let synced = written.and_then(|()| match planted(Mutant::ManifestUnsynced) {
-            true => Ok(()),
-            false => self.file.sync_data().map_err(LsmError::from_sync),
+        let synced = written.and_then(|()| {
+            if planted(Mutant::ManifestUnsynced) {
+                Ok(())
+            } else {
+                self.file.sync_data().map_err(LsmError::from_sync)
+            }
         });
         if let Err(error) = synced {
             self.is_clean = false;

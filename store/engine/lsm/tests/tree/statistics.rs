@@ -191,9 +191,10 @@ fn a_flush_is_paced_only_under_a_light_write_load() {
             env.advance(time);
         });
         assert!(report.expect("flush").bytes_written > 0);
-        let expected = match has_time {
-            true => Duration::from_secs(1)..Duration::from_secs(2),
-            false => Duration::ZERO..Duration::from_nanos(1),
+        let expected = if has_time {
+            Duration::from_secs(1)..Duration::from_secs(2)
+        } else {
+            Duration::ZERO..Duration::from_nanos(1)
         };
         assert!(expected.contains(&paused), "{later_writes}: {paused:?}");
     }

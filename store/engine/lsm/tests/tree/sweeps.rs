@@ -53,9 +53,10 @@ fn entries_after_reads(lsm: &Lsm, filter: &Expired, reads: u32, is_backward: boo
         }
         .expect("read")
         {
-            match filter.drops(iter.key(), b"") {
-                true => iter.mark_garbage(),
-                false => live += 1,
+            if filter.drops(iter.key(), b"") {
+                iter.mark_garbage()
+            } else {
+                live += 1;
             }
         }
         assert!(live == 1 || live == JOBS + 1, "{live}");

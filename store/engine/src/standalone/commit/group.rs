@@ -78,9 +78,10 @@ impl Inner {
             if let Some(outcome) = ticket.outcome.lock().take() {
                 break outcome;
             }
-            match queue.may_lead() {
-                true => queue = self.lead_group(queue),
-                false => self.committer.changed.wait(&mut queue),
+            if queue.may_lead() {
+                queue = self.lead_group(queue);
+            } else {
+                self.committer.changed.wait(&mut queue)
             }
         };
         if durability == Durability::Synced {
@@ -191,9 +192,10 @@ impl Inner {
         // Bypass `Engine::write`, because buffered writes are applied before they are durable. The
         // log is synced before they are flushed (`run_job`).
         let written = self.engine.lsm().write(&log.apply_batch);
-        match log.apply_batch.len() > OPERATIONS_KEPT_MAX {
-            true => log.apply_batch = WriteBatch::new(),
-            false => log.apply_batch.clear(),
+        if log.apply_batch.len() > OPERATIONS_KEPT_MAX {
+            log.apply_batch = WriteBatch::new();
+        } else {
+            log.apply_batch.clear()
         }
         written.map(|_| ()).map_err(EngineError::Diverged)
     }

@@ -44,12 +44,13 @@ pub(super) fn get(input: &mut Input) -> Result<DraftChange, CommandError> {
         revision: input.optional()?,
         valid_until: PlacementTime(input.u64()?),
         pages: input.list(get_page)?,
-        publication: match input.tag()? {
-            true => Some(Publication {
+        publication: if input.tag()? {
+            Some(Publication {
                 head: input.optional()?,
                 keeps_value: input.tag()?,
-            }),
-            false => None,
+            })
+        } else {
+            None
         },
     })
 }

@@ -46,12 +46,13 @@ impl Record {
     /// Decodes a stored record. Keys and values share the input's allocation.
     pub fn decode(stored: Bytes) -> Result<Record, CommandError> {
         let mut input = Input(stored);
-        let record = match input.tag()? {
-            false => Record::Changes(input.list(get_change)?),
-            true => Record::HandOver(input.list(|input| {
+        let record = if input.tag()? {
+            Record::HandOver(input.list(|input| {
                 let (start, end) = (input.bytes()?, input.bytes()?);
                 Ok(Span { start, end })
-            })?),
+            })?)
+        } else {
+            Record::Changes(input.list(get_change)?)
         };
         match input.0.len() {
             0 => Ok(record),

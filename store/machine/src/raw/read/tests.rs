@@ -239,9 +239,10 @@ fn a_batch_get_reads_only_its_cache_misses_from_disk() {
         let mut looked_up = String::new();
         let look_up = |key: &[u8]| {
             looked_up.push(key[0].into());
-            match depth == ReadTier::Memory && key[0].is_ascii_uppercase() {
-                true => Err(ViewError::NotCached),
-                false => Ok(char::from(key[0])),
+            if depth == ReadTier::Memory && key[0].is_ascii_uppercase() {
+                Err(ViewError::NotCached)
+            } else {
+                Ok(char::from(key[0]))
             }
         };
         let results = tree.view(depth, |view| {

@@ -42,9 +42,10 @@ fn check(lock: &LockKeys, assertion: Option<Assertion>, slot: &Slot) -> Result<(
     if slot.newest.last_commit() > lock.for_update {
         return Err(conflict(slot, ConflictReason::Pessimistic));
     }
-    match assertion == Some(Assertion::NotExists) && slot.value().is_some() {
-        true => Err(Refusal::AlreadyExists { key }),
-        false => Ok(()),
+    if assertion == Some(Assertion::NotExists) && slot.value().is_some() {
+        Err(Refusal::AlreadyExists { key })
+    } else {
+        Ok(())
     }
 }
 

@@ -50,9 +50,10 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewrite_lock).collect();
     let can_be_async = prewrite.is_async && earlier.iter().all(|lock| lock.is_async);
     let is_async = can_be_async && (is_timed || todo().next().is_none());
-    let own = match is_async {
-        true => chosen,
-        false => prewrite.min_commit.max(floor),
+    let own = if is_async {
+        chosen
+    } else {
+        prewrite.min_commit.max(floor)
     };
     for (mutation, slot) in todo() {
         if mutation.action == Action::CheckNotExists && planted(Mutant::CheckLeavesNoLock) {
@@ -67,18 +68,20 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
             size: prewrite.size,
             primary: prewrite.primary.clone(),
             is_async,
-            secondaries: match is_async && slot.key == prewrite.primary {
-                true => prewrite.secondaries.clone(),
-                false => Vec::new(),
+            secondaries: if is_async && slot.key == prewrite.primary {
+                prewrite.secondaries.clone()
+            } else {
+                Vec::new()
             },
         };
         writes.lock(slot, &lock);
     }
     let min_commits = earlier.iter().map(|lock| lock.min_commit);
     let new = todo().next().map(|_| own);
-    let min_commit = match is_async {
-        true => min_commits.chain(new).max().unwrap_or_default(),
-        false => Timestamp::ZERO,
+    let min_commit = if is_async {
+        min_commits.chain(new).max().unwrap_or_default()
+    } else {
+        Timestamp::ZERO
     };
     Ok(Decision::new(Answer::Prewritten { min_commit }, writes))
 }
@@ -129,17 +132,19 @@ fn check_unreserved(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Re
             return Err(Refusal::Locked { key, lock });
         }
         (Check::Conflicts, None) if slot.newest.last_commit() > slot.start => {
-            return Err(match is_optimistic {
-                true => conflict(slot, ConflictReason::Optimistic),
-                false => conflict(slot, ConflictReason::Lazy),
+            return Err(if is_optimistic {
+                conflict(slot, ConflictReason::Optimistic)
+            } else {
+                conflict(slot, ConflictReason::Lazy)
             });
         }
         _ => {}
     }
     let must_be_new = matches!(mutation.action, Action::Insert(_) | Action::CheckNotExists);
-    match must_be_new && slot.value().is_some() {
-        true => Err(Refusal::AlreadyExists { key }),
-        false => Ok(()),
+    if must_be_new && slot.value().is_some() {
+        Err(Refusal::AlreadyExists { key })
+    } else {
+        Ok(())
     }
 }
 

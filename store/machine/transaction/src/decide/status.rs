@@ -51,12 +51,13 @@ fn on_primary_mismatch(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<
         let primary = slot.key.clone();
         return Err(Refusal::NotFound { primary });
     }
-    match check.verifies_primary {
-        true => Err(Refusal::PrimaryMismatch {
+    if check.verifies_primary {
+        Err(Refusal::PrimaryMismatch {
             key: slot.key.clone(),
             lock: Box::new(lock.clone()),
-        }),
-        false => Ok(rolled_back(RollbackReason::NoTrace, Writes::default())),
+        })
+    } else {
+        Ok(rolled_back(RollbackReason::NoTrace, Writes::default()))
     }
 }
 

@@ -379,10 +379,13 @@ impl<S: StateMachine> Replica<S> {
         let next = match &self.lifecycle {
             LifecycleState::Creating(Origin::Bootstrap | Origin::Message)
             | LifecycleState::Uninitialized
-            | LifecycleState::Active => match self.is_below_split_floor() {
-                true => LifecycleState::PendingRemoval,
-                false => LifecycleState::Removing(FlushWait::default()),
-            },
+            | LifecycleState::Active => {
+                if self.is_below_split_floor() {
+                    LifecycleState::PendingRemoval
+                } else {
+                    LifecycleState::Removing(FlushWait::default())
+                }
+            }
             LifecycleState::Damaged(DamagedPhase::Creating(_) | DamagedPhase::Waiting) => {
                 LifecycleState::Damaged(DamagedPhase::Removing(FlushWait::default()))
             }

@@ -84,9 +84,10 @@ impl LogExtent {
     /// Returns the index up to which the log can be compacted, if it has advanced. It is the
     /// minimum of the flushed index, `applied` and the `floor` that other peers need.
     pub(super) fn compaction_index(&self, applied: LogIndex, floor: LogIndex) -> Option<LogIndex> {
-        let flushed = match planted(Mutant::LogCutToApplied) {
-            true => applied,
-            false => self.flushed,
+        let flushed = if planted(Mutant::LogCutToApplied) {
+            applied
+        } else {
+            self.flushed
         };
         let upto = flushed.min(applied).min(floor);
         (upto > self.truncated.index).then_some(upto)

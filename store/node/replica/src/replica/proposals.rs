@@ -202,9 +202,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn admit_unfrozen(&self, run: &Run<'_, S::Reply>) -> Result<(), Refusal> {
-        match self.is_frozen() {
-            true => Err(self.merging_refusal(run)),
-            false => Ok(()),
+        if self.is_frozen() {
+            Err(self.merging_refusal(run))
+        } else {
+            Ok(())
         }
     }
 

@@ -206,14 +206,16 @@ impl<S: StateMachine> Replica<S> {
         if self.lifecycle.install().is_some() {
             return;
         }
-        let reached = match planted(Mutant::ReadBeforeApplied) {
-            true => LogIndex(u64::MAX - 1),
-            false => self.applied.index,
+        let reached = if planted(Mutant::ReadBeforeApplied) {
+            LogIndex(u64::MAX - 1)
+        } else {
+            self.applied.index
         };
         for (index, read) in self.requests.take_ready_reads(reached) {
-            let checked = match self.is_frozen() {
-                true => Err(self.merging_refusal(run)),
-                false => self.check_version(read.epoch),
+            let checked = if self.is_frozen() {
+                Err(self.merging_refusal(run))
+            } else {
+                self.check_version(read.epoch)
             };
             match checked {
                 Ok(()) => {

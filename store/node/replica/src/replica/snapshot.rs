@@ -257,9 +257,10 @@ impl<S: StateMachine> Replica<S> {
             let doubt = Outcome::Undetermined(UndeterminedReason::SnapshotInstalled);
             run.reply(Some(proposed.waiter), doubt);
         }
-        let stage = match self.lifecycle.is_birth_durable() {
-            true => InstallStage::Recording,
-            false => InstallStage::Creating,
+        let stage = if self.lifecycle.is_birth_durable() {
+            InstallStage::Recording
+        } else {
+            InstallStage::Creating
         };
         self.transition_to(LifecycleState::Installing(Box::new(Install {
             stage,
@@ -339,9 +340,10 @@ impl<S: StateMachine> Replica<S> {
             }
             return;
         }
-        let next = match is_damaged {
-            true => LifecycleState::Damaged(DamagedPhase::Waiting),
-            false => LifecycleState::Active,
+        let next = if is_damaged {
+            LifecycleState::Damaged(DamagedPhase::Waiting)
+        } else {
+            LifecycleState::Active
         };
         let (LifecycleState::Installing(install)
         | LifecycleState::Damaged(DamagedPhase::Installing(install))) = self.transition_to(next)

@@ -100,12 +100,13 @@ impl<S: StateMachine> Replica<S> {
         let hibernating = self.raft.is_hibernating();
         let heard = self.last_heard.iter().filter(|_| raft.role == Role::Leader);
         let silent = heard
-            .map(
-                |(id, at)| match hibernating || self.timer.tick_rate == TickRate::Slow {
-                    true => (*id, Duration::ZERO),
-                    false => (*id, now.saturating_sub(*at)),
-                },
-            )
+            .map(|(id, at)| {
+                if hibernating || self.timer.tick_rate == TickRate::Slow {
+                    (*id, Duration::ZERO)
+                } else {
+                    (*id, now.saturating_sub(*at))
+                }
+            })
             .collect();
         GroupStatus {
             peer: self.peer,

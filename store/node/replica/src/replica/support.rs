@@ -44,9 +44,10 @@ impl<S: StateMachine> Replica<S> {
             return TickRate::Hibernating;
         }
         let is_settled = self.raft.may_tick_slowly() && self.is_quiescent();
-        match is_settled && !self.nears_hibernation(hibernate_after_ticks) {
-            true => TickRate::Slow,
-            false => TickRate::Fast,
+        if is_settled && !self.nears_hibernation(hibernate_after_ticks) {
+            TickRate::Slow
+        } else {
+            TickRate::Fast
         }
     }
 

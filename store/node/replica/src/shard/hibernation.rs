@@ -43,9 +43,10 @@ impl HibernationIndex {
         if known.map_or(stores.is_empty(), |known| *known == stores) {
             return;
         }
-        let before = match stores.is_empty() {
-            true => self.watched.remove(&group),
-            false => self.watched.insert(group, stores.clone()),
+        let before = if stores.is_empty() {
+            self.watched.remove(&group)
+        } else {
+            self.watched.insert(group, stores.clone())
         };
         let before = before.unwrap_or_default();
         for store in stores.difference(&before) {

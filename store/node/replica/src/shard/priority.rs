@@ -38,9 +38,10 @@ impl<S: StateMachine> Shard<S> {
                 self.wanted_priority = *priority;
             }
         }
-        let priority = match self.is_store_stalled || self.stalled_since().is_some() {
-            true => LeaderPriority::Last,
-            false => self.wanted_priority,
+        let priority = if self.is_store_stalled || self.stalled_since().is_some() {
+            LeaderPriority::Last
+        } else {
+            self.wanted_priority
         };
         std::mem::replace(&mut self.config.leader_priority, priority) != priority
     }

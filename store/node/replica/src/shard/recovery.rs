@@ -104,12 +104,11 @@ impl<S: StateMachine> Shard<S> {
         let (mut births, mut unidentified) = (BTreeMap::new(), Vec::new());
         for found in &groups {
             let group = found.group;
-            let birth = match found.log.birth.is_empty() {
-                true => shard.identify(found, &run),
-                false => {
-                    let decoded = BirthRecord::decode(&found.log.birth);
-                    Some(decoded.map_err(|error| RecoverError { group, error })?)
-                }
+            let birth = if found.log.birth.is_empty() {
+                shard.identify(found, &run)
+            } else {
+                let decoded = BirthRecord::decode(&found.log.birth);
+                Some(decoded.map_err(|error| RecoverError { group, error })?)
             };
             match birth {
                 Some(birth) => drop(births.insert(group, birth)),

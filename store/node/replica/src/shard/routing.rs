@@ -253,9 +253,10 @@ impl<S: StateMachine> Shard<S> {
             self.tombstones_awaiting_split.insert(group);
         }
         if let Some(tombstone) = self.tombstone_of(group, peer) {
-            match awaits_split {
-                true => tombstone.stage = Stage::AwaitingSplit,
-                false => tombstone.on_recorded::<S>(group, run),
+            if awaits_split {
+                tombstone.stage = Stage::AwaitingSplit;
+            } else {
+                tombstone.on_recorded::<S>(group, run)
             }
         }
     }

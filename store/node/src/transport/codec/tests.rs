@@ -69,9 +69,10 @@ fn token(random: &mut Prng) -> TransferToken {
 }
 
 fn body(random: &mut Prng) -> MessageBody {
-    let kind = match random.chance(2) {
-        true => VoteKind::PreVote,
-        false => VoteKind::Vote,
+    let kind = if random.chance(2) {
+        VoteKind::PreVote
+    } else {
+        VoteKind::Vote
     };
     let campaign = Term(random.below(9));
     match random.below(10) {

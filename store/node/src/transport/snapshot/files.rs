@@ -90,9 +90,10 @@ impl SnapshotFiles {
     /// Removes a snapshot, if it is still there.
     pub(crate) fn discard(&self, handle: SnapshotHandle) -> io::Result<()> {
         let dir = self.dir.join(directory_name(handle));
-        match self.env.exists(&dir)? {
-            true => self.remove(&dir),
-            false => Ok(()),
+        if self.env.exists(&dir)? {
+            self.remove(&dir)
+        } else {
+            Ok(())
         }
     }
 

@@ -211,9 +211,10 @@ impl Cursor {
                 self.iter = Some(self.view.iter_once(&range.start, &range.end)?);
                 continue;
             };
-            match iter.next()? {
-                true => chunk.add(iter.key(), &iter.value()),
-                false => self.iter = None,
+            if iter.next()? {
+                chunk.add(iter.key(), &iter.value())
+            } else {
+                self.iter = None;
             }
         }
         let (payload, pairs) = chunk.finish();

@@ -111,9 +111,10 @@ impl World {
         let is_there = |id: &PeerId| !self.dismissed.contains(id);
         let mut all: Vec<PeerId> = self.nodes.keys().copied().filter(is_there).collect();
         let raft = self.nodes.get_mut(&id).expect("up").raft();
-        let counts: &[u32] = match raft.configuration().is_joint() {
-            true => &[0],
-            false => &[0, 1, 1, 1, 2, 2, 3, 4],
+        let counts: &[u32] = if raft.configuration().is_joint() {
+            &[0]
+        } else {
+            &[0, 1, 1, 1, 2, 2, 3, 4]
         };
         let mut steps = Vec::new();
         for _ in 0..self.random.pick(counts) {

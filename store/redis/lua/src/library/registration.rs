@@ -193,9 +193,10 @@ fn read_text(frame: &mut Frame<'_>, index: i32, subject: &str) -> Result<Bytes> 
 
 /// Checks the type of the value on top.
 fn require(frame: &mut Frame<'_>, kind: Kind, subject: &str, expected: &str) -> Result<()> {
-    match frame.kind(-1) == kind {
-        true => Ok(()),
-        false => Err(wrong_argument(frame, subject, expected)),
+    if frame.kind(-1) == kind {
+        Ok(())
+    } else {
+        Err(wrong_argument(frame, subject, expected))
     }
 }
 

@@ -158,9 +158,10 @@ impl Sender {
             .await?;
         Response::decode(&response).map_err(|_| {
             let why = "the leader's response cannot be decoded";
-            match call.may_write() {
-                true => undetermined(why),
-                false => SendError::Refused(why.to_owned()),
+            if call.may_write() {
+                undetermined(why)
+            } else {
+                SendError::Refused(why.to_owned())
             }
         })
     }
@@ -185,9 +186,10 @@ fn add_script(call: &mut Call, id: ScriptId, attachments: &Attachments) -> Resul
         .get(&id)
         .filter(|text| !call.scripts.contains(text));
     let text = text.ok_or_else(|| SendError::Refused(format!("the script {id} is unknown")))?;
-    call.scripts = match call.scripts.is_empty() {
-        true => vec![text.clone()],
-        false => attachments.scripts.values().cloned().collect(),
+    call.scripts = if call.scripts.is_empty() {
+        vec![text.clone()]
+    } else {
+        attachments.scripts.values().cloned().collect()
     };
     Ok(())
 }
@@ -200,9 +202,10 @@ fn time_limits(call: &Call) -> (Duration, Duration) {
             .map(|it| TIMEOUT_PER_WORD_NS + TIMEOUT_PER_BYTE_NS * it.len() as u64)
             .sum(),
     );
-    let whole = match call.units.iter().any(Unit::has_script) {
-        true => 3 * CALL_TIMEOUT,
-        false => CALL_TIMEOUT,
+    let whole = if call.units.iter().any(Unit::has_script) {
+        3 * CALL_TIMEOUT
+    } else {
+        CALL_TIMEOUT
     };
     // A read has no copies in doubt, so the client can repeat it by itself.
     let first = if call.may_write() {

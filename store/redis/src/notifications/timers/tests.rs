@@ -163,11 +163,11 @@ impl World {
         // This store's clock is ahead of the leader's.
         let now = self.now.plus_ms(200);
         while let Some(due) = self.timers.take_due(now) {
-            match self.stored.contains_key(&due.key[0]) {
-                true => self.timers.postpone(due, now.plus_ms(1)),
-                false => self
-                    .missing
-                    .push_back((due, self.delivered + self.feed.len())),
+            if self.stored.contains_key(&due.key[0]) {
+                self.timers.postpone(due, now.plus_ms(1))
+            } else {
+                self.missing
+                    .push_back((due, self.delivered + self.feed.len()))
             }
         }
     }

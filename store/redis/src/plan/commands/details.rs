@@ -140,12 +140,13 @@ fn key_specifications(spec: &Spec) -> Vec<Reply> {
 fn key_count_index(spec: &Spec) -> Option<i64> {
     const SECOND: &str = "blmpop bzmpop eval eval_ro evalsha evalsha_ro fcall fcall_ro zdiffstore \
         zinterstore zunionstore";
-    match is_listed(
+    if is_listed(
         spec,
         "lmpop sintercard zdiff zinter zintercard zmpop zunion",
     ) {
-        true => Some(1),
-        false => is_listed(spec, SECOND).then_some(2),
+        Some(1)
+    } else {
+        is_listed(spec, SECOND).then_some(2)
     }
 }
 

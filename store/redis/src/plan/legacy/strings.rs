@@ -56,9 +56,10 @@ pub(super) fn set(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 change,
                 returns_payload: answers_previous,
             };
-            let form = match answers_previous {
-                true => ReplyFormat::Previous,
-                false => ReplyFormat::OkIfDone,
+            let form = if answers_previous {
+                ReplyFormat::Previous
+            } else {
+                ReplyFormat::OkIfDone
             };
             return Ok(LegacyCall::single_step(put, form).into());
         }

@@ -114,9 +114,10 @@ pub(super) fn queue(
              bytes and {STEPS_MAX} steps"
         )));
     }
-    match queue.is_aborted {
-        true => queue.mark_aborted(),
-        false => queue.commands.push(queued),
+    if queue.is_aborted {
+        queue.mark_aborted()
+    } else {
+        queue.commands.push(queued)
     }
     Ok(Action::Answer(Reply::simple("QUEUED")))
 }

@@ -104,13 +104,14 @@ impl World {
     fn advance(&mut self) {
         self.now += Duration::from_millis(100);
         for packet in std::mem::take(&mut self.packets) {
-            match packet
+            if packet
                 .arrives_at
                 .max(self.stores[packet.destination].paused_until)
                 <= self.now
             {
-                true => self.receive(packet),
-                false => self.packets.push(packet),
+                self.receive(packet)
+            } else {
+                self.packets.push(packet)
             }
         }
         for source in 0..STORES {

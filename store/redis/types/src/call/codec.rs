@@ -264,9 +264,10 @@ impl<T: Wire> Wire for Option<T> {
     }
 
     fn get(input: &mut Input) -> Option<Option<T>> {
-        match input.get()? {
-            false => Some(None),
-            true => input.get().map(Some),
+        if input.get()? {
+            input.get().map(Some)
+        } else {
+            Some(None)
         }
     }
 }

@@ -92,9 +92,10 @@ impl SortedSet {
             let middle = low.midpoint(high);
             let found = self.0.at(cx, self.len() + middle)?;
             let (_, member) = parse_numbered_name(cx, &self.0, found.entry())?;
-            match member < bound || (side == Side::After && member == bound) {
-                true => low = middle + 1,
-                false => high = middle,
+            if member < bound || (side == Side::After && member == bound) {
+                low = middle + 1;
+            } else {
+                high = middle;
             }
             cx.meter.release(mark);
         }

@@ -89,9 +89,10 @@ impl Combination {
         for word in keys {
             cx.meter.charge_for_command(size_of::<Input>())?;
             let key = cx.key(word)?;
-            let input = match kind == CollectionKind::SortedSet && cx.kind(key)? == Some(kind) {
-                true => Input::Sorted(SortedSet::open(cx, word)?),
-                false => Input::Plain(Set::open(cx, word)?),
+            let input = if kind == CollectionKind::SortedSet && cx.kind(key)? == Some(kind) {
+                Input::Sorted(SortedSet::open(cx, word)?)
+            } else {
+                Input::Plain(Set::open(cx, word)?)
             };
             inputs.push((input, 1.0));
         }

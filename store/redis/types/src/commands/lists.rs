@@ -97,9 +97,10 @@ pub(super) fn move_value(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         .transpose()?;
     let mut list = List::open(cx, &words[1])?;
     let Some(value) = list.pop(cx, from, 1)?.pop() else {
-        return match timeout_ms.is_some() && cx.session.may_block {
-            true => blocking::wait(cx, words, &words[1..2], timeout_ms),
-            false => Ok(Reply::Null),
+        return if timeout_ms.is_some() && cx.session.may_block {
+            blocking::wait(cx, words, &words[1..2], timeout_ms)
+        } else {
+            Ok(Reply::Null)
         };
     };
     if words[1] != words[2] {

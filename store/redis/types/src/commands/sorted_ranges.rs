@@ -110,9 +110,10 @@ pub(super) fn range(
         ranks = direction.window(ranks, skip as u64, count as u64);
     }
     let members = set.range(cx, ranks, direction)?;
-    match stores {
-        true => sorted_sets::store(cx, &words[1], &members),
-        false => sorted_sets::reply(cx, members, layout),
+    if stores {
+        sorted_sets::store(cx, &words[1], &members)
+    } else {
+        sorted_sets::reply(cx, members, layout)
     }
 }
 

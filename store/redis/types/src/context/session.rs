@@ -64,12 +64,13 @@ impl Session<'_> {
             Access::Read => ("read", &grants.readable),
             Access::Write => ("write", &grants.writable),
         };
-        match prefixes.iter().any(|prefix| raw_key.starts_with(prefix)) {
-            true => Ok(()),
-            false => Err(denial(
+        if prefixes.iter().any(|prefix| raw_key.starts_with(prefix)) {
+            Ok(())
+        } else {
+            Err(denial(
                 grants,
                 &format!("{level} on key {}", key_excerpt(raw_key, "``")),
-            )),
+            ))
         }
     }
 
@@ -100,9 +101,10 @@ impl Session<'_> {
 
 /// Maps a key of a database to a valid raw key.
 pub(crate) fn raw_key(database: Database, word: &Bytes) -> Outcome<Bytes> {
-    let raw_key = match database.number() == 0 && !word.starts_with(Database::RESERVED) {
-        true => Some(word.clone()),
-        false => database.raw_key(word).map(Bytes::from),
+    let raw_key = if database.number() == 0 && !word.starts_with(Database::RESERVED) {
+        Some(word.clone())
+    } else {
+        database.raw_key(word).map(Bytes::from)
     };
     let Some(raw_key) = raw_key else {
         let prefix = Database::RESERVED.escape_ascii();

@@ -110,15 +110,16 @@ impl Context<'_> {
         expires_at: Option<PlacementTime>,
     ) -> Outcome<()> {
         self.delete(key)?;
-        match self.has_passed(expires_at) {
-            true => Ok(()),
-            false => self.write(
+        if self.has_passed(expires_at) {
+            Ok(())
+        } else {
+            self.write(
                 key,
                 Value::String {
                     payload: Some(payload),
                     expires_at,
                 },
-            ),
+            )
         }
     }
 

@@ -33,17 +33,19 @@ impl ValueReader<'_, '_> {
                 Ending::Collection
             }
         };
-        Ok(match self.input.has_skipped {
-            true => Ending::Unsupported("a value is longer than 8 MiB".to_owned()),
-            false => ending,
+        Ok(if self.input.has_skipped {
+            Ending::Unsupported("a value is longer than 8 MiB".to_owned())
+        } else {
+            ending
         })
     }
 
     pub(super) fn emit(&mut self, element: Element) -> Result<(), Error> {
         self.input.charge(element.size())?;
-        match self.input.has_skipped {
-            true => Ok(()),
-            false => (self.each)(element),
+        if self.input.has_skipped {
+            Ok(())
+        } else {
+            (self.each)(element)
         }
     }
 

@@ -319,9 +319,10 @@ impl Tree {
             .put(links);
             return self.write(cx, page, Page::Node(Arc::new(node)));
         };
-        let middle = match node.is_leaf() {
-            true => Separator::between(node.entry(at - 1).name, node.entry(at).name),
-            false => node.link(at).separator,
+        let middle = if node.is_leaf() {
+            Separator::between(node.entry(at - 1).name, node.entry(at).name)
+        } else {
+            node.link(at).separator
         };
         for (indexes, place) in [
             (0..at, (separator, page)),

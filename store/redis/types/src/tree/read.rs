@@ -64,9 +64,10 @@ impl Tree {
             let (mut low, mut high) = (0, node.len());
             while low + 1 < high {
                 let middle = low.midpoint(high);
-                match self.is_before_link(cx, name, &node, middle)? {
-                    true => high = middle,
-                    false => low = middle,
+                if self.is_before_link(cx, name, &node, middle)? {
+                    high = middle;
+                } else {
+                    low = middle;
                 }
             }
             before += node.count_before(low);
@@ -226,9 +227,10 @@ impl Tree {
             range.start.saturating_sub(base),
             node.totals.count.min(range.end - base),
         );
-        let mut indexes = match node.is_leaf() {
-            true => start as usize..end as usize,
-            false => node.locate(start).0..node.locate(end - 1).0 + 1,
+        let mut indexes = if node.is_leaf() {
+            start as usize..end as usize
+        } else {
+            node.locate(start).0..node.locate(end - 1).0 + 1
         };
         while let Some(index) = direction.next(&mut indexes) {
             let continues = if node.is_leaf() {

@@ -142,9 +142,10 @@ impl Resolver for Stores {
 fn addresses(stores: &[metapb::Store]) -> Addresses {
     let stores = stores.iter().filter(|store| !store.address.is_empty());
     let stores = stores.map(|store| {
-        let address = match store.peer_address.is_empty() {
-            true => &store.address,
-            false => &store.peer_address,
+        let address = if store.peer_address.is_empty() {
+            &store.address
+        } else {
+            &store.peer_address
         };
         (StoreId(store.id), address.clone())
     });

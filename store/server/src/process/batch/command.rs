@@ -94,11 +94,12 @@ impl StreamCall {
         Services: AsRef<C::Service>,
     {
         Box::pin(async move {
-            let response = match self.is_overload(call.context()) {
-                true => ServeError::from(Overload::StreamBacklog)
+            let response = if self.is_overload(call.context()) {
+                ServeError::from(Overload::StreamBacklog)
                     .into_fields(call.key_view())
-                    .map(C::Response::from),
-                false => self.services.answer(call).await,
+                    .map(C::Response::from)
+            } else {
+                self.services.answer(call).await
             };
             Some(wrap(
                 response.unwrap_or_else(|status| error_fields(&status).into()),

@@ -195,9 +195,10 @@ async fn resolve(
     // The local keys form separate groups, so they do not wait for an earlier region that is down.
     locked.push(record.keys);
     let status = participants.decide(owner, Decision::RollBack).await?;
-    match record.is_committed || planted(Mutant::ForgottenByOldList) {
-        true => participants.end(owner, status, &locked).await,
+    if record.is_committed || planted(Mutant::ForgottenByOldList) {
+        participants.end(owner, status, &locked).await
+    } else {
         // A commit since the sweep may have added keys, so the record stays until the next sweep.
-        false => participants.finish(owner, status, &locked).await,
+        participants.finish(owner, status, &locked).await
     }
 }

@@ -76,13 +76,14 @@ impl Comparison {
             odd.map(|(told, _)| format!("peer {} on store {}", told.peer.id, told.peer.store));
         let odd = odd.collect::<Vec<_>>().join(", ");
         let index = self.index();
-        match self
+        if self
             .replicas
             .iter()
             .any(|(told, is_odd)| !is_odd && told.sum.is_ok())
         {
-            true => format!("at index {index}, unlike the majority: {odd}"),
-            false => format!("at index {index}, and no majority agrees: {odd}"),
+            format!("at index {index}, unlike the majority: {odd}")
+        } else {
+            format!("at index {index}, and no majority agrees: {odd}")
         }
     }
 }

@@ -124,15 +124,16 @@ async fn ask_leader(checker: &Checker, group: GroupId) -> Option<Vec<Replica>> {
     let mut request = Request::new(CheckRegionRequest { region_id: group.0 });
     request.set_timeout(timeout);
     let call = async {
-        match store == context.store {
-            true => checker.check_region(request).await.ok(),
-            false => checker
+        if store == context.store {
+            checker.check_region(request).await.ok()
+        } else {
+            checker
                 .connect(store)
                 .await
                 .ok()?
                 .check_region(request)
                 .await
-                .ok(),
+                .ok()
         }
     };
     let answer = tokio::select! {

@@ -130,9 +130,10 @@ pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, Div
     positions.sort_unstable();
     let middle = positions[positions.len() / 2];
     let newer = Load::new(samples.iter().filter(|sample| sample.position >= middle));
-    match newer.divided_at(boundary.as_bytes()).larger_share() <= NEWER_SHARE_MAX {
-        true => Ok(boundary),
-        false => Err(DivideError::MovingHotspot),
+    if newer.divided_at(boundary.as_bytes()).larger_share() <= NEWER_SHARE_MAX {
+        Ok(boundary)
+    } else {
+        Err(DivideError::MovingHotspot)
     }
 }
 
@@ -157,9 +158,10 @@ fn diagnose(samples: &[Sample], share: f64) -> DivideError {
     let percent = (share * 100.0).round() as u32;
     let is_scan = |sample: &&Sample| sample.span.first != sample.span.last;
     let scans = samples.iter().filter(is_scan).count();
-    match 2 * scans > samples.len() {
-        true => DivideError::ScansSpan { percent },
-        false => DivideError::OneKey { percent },
+    if 2 * scans > samples.len() {
+        DivideError::ScansSpan { percent }
+    } else {
+        DivideError::OneKey { percent }
     }
 }
 

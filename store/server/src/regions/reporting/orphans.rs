@@ -143,9 +143,10 @@ pub fn is_orphan(
 ) -> bool {
     let successor = GroupId(known.id);
     status.raft.leader.is_none_or(|it| it == status.peer.id)
-        && match successor == group {
-            true => was_removed(status.peer.id, status.epoch.conf_ver, known),
-            false => was_merged(status.epoch.version, known, version_here(successor)),
+        && if successor == group {
+            was_removed(status.peer.id, status.epoch.conf_ver, known)
+        } else {
+            was_merged(status.epoch.version, known, version_here(successor))
         }
 }
 

@@ -48,9 +48,10 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
         let removed = platform.tombstones(turn.last_reported(), tombstones::REPORTED_MAX);
         let removed = removed.await;
         turn.advance(&removed);
-        let presence = match wants_presence {
-            true => platform.peer_digest().await.map(|presence| presence.0),
-            false => None,
+        let presence = if wants_presence {
+            platform.peer_digest().await.map(|presence| presence.0)
+        } else {
+            None
         };
         let vacancies = recreations.vacate(&context).await;
         let heartbeat = pdpb::StoreHeartbeatRequest {

@@ -146,9 +146,10 @@ async fn check_sizes(context: &RegionsContext, split_size: u64) {
         context.sizes.record(region, flushed, contents);
         if is_large {
             begun += 1;
-            let places = match bytes / split_size < CROSSED_FACTOR_MAX {
-                true => SplitPoints::UncrossedMiddle,
-                false => SplitPoints::Middle,
+            let places = if bytes / split_size < CROSSED_FACTOR_MAX {
+                SplitPoints::UncrossedMiddle
+            } else {
+                SplitPoints::Middle
             };
             start_split(context, region.id, region.epoch, places, bytes);
         }

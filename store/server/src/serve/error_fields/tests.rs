@@ -47,9 +47,12 @@ impl Text for Vec<pb::KvPair> {
 }
 
 fn to_text(text: Option<&str>) -> Option<Reaction> {
-    text.map(|text| match text.starts_with("undetermined") {
-        true => Reaction::Undetermined,
-        false => Reaction::Error,
+    text.map(|text| {
+        if text.starts_with("undetermined") {
+            Reaction::Undetermined
+        } else {
+            Reaction::Error
+        }
     })
 }
 

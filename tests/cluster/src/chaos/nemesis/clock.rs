@@ -14,10 +14,7 @@ pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
         1 => scene.random.between(HOUR, 24 * HOUR),
         _ => scene.random.between(24 * HOUR, 365 * 24 * HOUR),
     } as i64;
-    let jump = match scene.random.chance(3) {
-        true => -far,
-        false => far,
-    };
+    let jump = if scene.random.chance(3) { -far } else { far };
     let everywhere = scene.random.chance(2);
     for place in 0..PLACEMENTS + STORES {
         if everywhere || scene.random.chance(3) {

@@ -84,8 +84,9 @@ fn set_limit(process: u32, most: u64) -> io::Result<u64> {
     // SAFETY: the call only reads `after`, which outlives it.
     let set =
         || unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, &after, std::ptr::null_mut()) };
-    match asked == 0 && set() == 0 {
-        true => Ok(before.rlim_cur),
-        false => Err(io::Error::last_os_error()),
+    if asked == 0 && set() == 0 {
+        Ok(before.rlim_cur)
+    } else {
+        Err(io::Error::last_os_error())
     }
 }

@@ -5,10 +5,7 @@ use crate::chaos::fleet::{PLACEMENTS, STORES};
 use super::FaultContext;
 
 pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
-    let leave = match scene.random.chance(2) {
-        true => 0,
-        false => 64 << 20,
-    };
+    let leave = if scene.random.chance(2) { 0 } else { 64 << 20 };
     let count = match scene.random.below(3) {
         0 => 1,
         1 => 3,

@@ -48,11 +48,10 @@ pub(super) async fn vanish(scene: &mut FaultContext<'_>) -> Result<(), Box<dyn E
         .stores
         .len();
     let keys = neighbour.ctl_ok(&["export"]) + &neighbour.ctl_ok(&["export", "--txn"]);
-    match stores == 1 && keys.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(format!("M12: the second cluster has {stores} stores and the keys {keys:?}").into())
-        }
+    if stores == 1 && keys.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("M12: the second cluster has {stores} stores and the keys {keys:?}").into())
     }
 }
 

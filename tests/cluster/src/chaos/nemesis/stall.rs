@@ -40,20 +40,19 @@ async fn inject(
         return Ok(());
     };
     let (fleet, is_member) = (&*scene.fleet, scene.random.chance(4));
-    let victim = match is_member {
-        true => leading_member(&fleet.cluster, &before),
+    let victim = if is_member {
+        leading_member(&fleet.cluster, &before)
+    } else {
         // Pick the leader of an active region. A store that leads only idle regions delays no
         // write, and has no reason to transfer leadership soon.
-        false => {
-            let key = probe_key(scene.random.below(PARTS));
-            let starts_before = |it: &&RegionStatus| {
-                it.region
-                    .as_ref()
-                    .is_some_and(|it| it.start_key <= key.as_bytes())
-            };
-            let region = before.regions.iter().rfind(starts_before);
-            region.and_then(|it| store_of(&fleet.cluster, &before, it.leader.as_ref()?.store_id))
-        }
+        let key = probe_key(scene.random.below(PARTS));
+        let starts_before = |it: &&RegionStatus| {
+            it.region
+                .as_ref()
+                .is_some_and(|it| it.start_key <= key.as_bytes())
+        };
+        let region = before.regions.iter().rfind(starts_before);
+        region.and_then(|it| store_of(&fleet.cluster, &before, it.leader.as_ref()?.store_id))
     };
     let Some(victim) = victim else {
         return Ok(());
@@ -69,13 +68,15 @@ async fn inject(
             .await
             .iter()
             .all(Result::is_ok);
-        let leads = fleet.fetch_overview().await.map(|now| match is_member {
-            true => leading_member(&fleet.cluster, &now).is_none_or(|it| it == victim),
-            false => now
-                .regions
-                .iter()
-                .filter_map(|it| it.leader)
-                .any(|leader| store_of(&fleet.cluster, &now, leader.store_id) == Some(victim)),
+        let leads = fleet.fetch_overview().await.map(|now| {
+            if is_member {
+                leading_member(&fleet.cluster, &now).is_none_or(|it| it == victim)
+            } else {
+                now.regions
+                    .iter()
+                    .filter_map(|it| it.leader)
+                    .any(|leader| store_of(&fleet.cluster, &now, leader.store_id) == Some(victim))
+            }
         });
         if are_quick && leads == Ok(false) {
             break;

@@ -83,9 +83,10 @@ impl Driver {
         let status = self.child.wait().await.map_err(|error| error.to_string())?;
         let is_whole = |jobs: &BTreeSet<usize>| jobs.iter().copied().eq(0..self.requested);
         let events = [&self.added, &self.started, &self.completed];
-        match status.success() && events.into_iter().all(is_whole) {
-            true => Ok(self.completed.len()),
-            false => Err(self.failure(&format!("the driver ended with {status}"))),
+        if status.success() && events.into_iter().all(is_whole) {
+            Ok(self.completed.len())
+        } else {
+            Err(self.failure(&format!("the driver ended with {status}")))
         }
     }
 
@@ -114,9 +115,10 @@ impl Driver {
             Some(("completed", Ok(job))) => self.completed.insert(job),
             _ => return Err(self.failure(&format!("the driver printed {line:?}"))),
         };
-        match is_first {
-            true => Ok(()),
-            false => Err(self.failure(&format!("{line:?} happened twice"))),
+        if is_first {
+            Ok(())
+        } else {
+            Err(self.failure(&format!("{line:?} happened twice")))
         }
     }
 

@@ -71,11 +71,10 @@ fn losses(plan: &Plan) -> Vec<String> {
         "running operators, the history of the scheduler and the dashboard, and the members' audit logs".to_owned(),
     ];
     for id in &plan.absent_stores {
-        losses.push(match plan.state.has_left(*id) {
-            true => format!(
-                "store {id}, which had just joined: it can return only with an empty directory"
-            ),
-            false => format!("anything that only store {id} knows; it may return later"),
+        losses.push(if plan.state.has_left(*id) {
+            format!("store {id}, which had just joined: it can return only with an empty directory")
+        } else {
+            format!("anything that only store {id} knows; it may return later")
         });
     }
     if let regions @ 1.. = plan.regions_without_majority() {

@@ -21,12 +21,13 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
         .iter()
         .filter_map(|it| it.zone.as_deref())
         .collect();
-    let spread = match zones.is_empty() {
-        true => "the stores' labels name no separate locations".to_owned(),
-        false => format!(
+    let spread = if zones.is_empty() {
+        "the stores' labels name no separate locations".to_owned()
+    } else {
+        format!(
             "no replicated region has its majority in {}",
             Vec::from_iter(zones).join(" or ")
-        ),
+        )
     };
     let unreachable = overview
         .stores

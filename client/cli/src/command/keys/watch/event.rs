@@ -130,11 +130,12 @@ impl<'a> Event<'a> {
 
 /// Formats a resolved timestamp like an event without a key and a value.
 pub(super) fn format_resolved(Timestamp(resolved): Timestamp, global: &Global) -> Vec<u8> {
-    match global.wants_json() {
-        true => json!({"event": "resolved", "timestamp": resolved})
+    if global.wants_json() {
+        json!({"event": "resolved", "timestamp": resolved})
             .to_string()
-            .into(),
-        false => format!("RESOLVED {resolved}\n\n").into(),
+            .into()
+    } else {
+        format!("RESOLVED {resolved}\n\n").into()
     }
 }
 

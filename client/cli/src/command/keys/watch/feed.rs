@@ -45,9 +45,10 @@ pub(super) struct Feed<'a> {
 
 impl Client {
     pub(super) async fn connect(kind: &KeyKind, global: &Global) -> Result<Client, Failure> {
-        Ok(match kind.txn {
-            true => Client::Transactional(kind.connect(global).await?),
-            false => Client::Raw(global.raw_client()),
+        Ok(if kind.txn {
+            Client::Transactional(kind.connect(global).await?)
+        } else {
+            Client::Raw(global.raw_client())
         })
     }
 

@@ -161,9 +161,10 @@ impl World {
         let mutations = self.mutations(start, for_update, keys);
         let mut mode = [Mode::OnePhase, Mode::Async, Mode::TwoPhases][self.below(3) as usize];
         // Some clients fall back to two phases rather than commit late.
-        let max_commit = match self.chance(10) {
-            true => start.next(),
-            false => Timestamp::ZERO,
+        let max_commit = if self.chance(10) {
+            start.next()
+        } else {
+            Timestamp::ZERO
         };
         let mut todo = keys.to_vec();
         let at = self.below(todo.len() as u64) as usize;
@@ -229,9 +230,10 @@ impl World {
             }
             self.pause().await;
         }
-        match todo.is_empty() {
-            true => Locked::All(mode, commit),
-            false => Locked::Over,
+        if todo.is_empty() {
+            Locked::All(mode, commit)
+        } else {
+            Locked::Over
         }
     }
 

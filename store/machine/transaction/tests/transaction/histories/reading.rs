@@ -48,16 +48,15 @@ impl World {
             ..Reader::default()
         };
         loop {
-            let early = match self.is(Mistake::SnapshotBeforeFlights) {
-                true => {
-                    let region = self.state().place[key];
-                    self.state().regions[region].raise(version);
-                    self.pauses(1).await;
-                    let early = Some(look(&self.state().regions[region], key, &reader));
-                    self.pauses(2).await;
-                    early
-                }
-                false => None,
+            let early = if self.is(Mistake::SnapshotBeforeFlights) {
+                let region = self.state().place[key];
+                self.state().regions[region].raise(version);
+                self.pauses(1).await;
+                let early = Some(look(&self.state().regions[region], key, &reader));
+                self.pauses(2).await;
+                early
+            } else {
+                None
             };
             let region = self.served(std::slice::from_ref(key), version).await;
             let Some(region) = region else { continue };

@@ -174,10 +174,13 @@ impl World {
             Status::Open { lock, .. } if lock.is_async && lock.is_expired(now) => {
                 Found::Over(self.settle(&lock).await)
             }
-            Status::Open { is_pushed, .. } => match is_pushed {
-                true => Found::Later,
-                false => Found::Alive,
-            },
+            Status::Open { is_pushed, .. } => {
+                if is_pushed {
+                    Found::Later
+                } else {
+                    Found::Alive
+                }
+            }
         }
     }
 

@@ -166,9 +166,12 @@ impl World {
     /// Yields to the other clients.
     pub(super) async fn pause(&self) {
         let has_paused = Cell::new(false);
-        std::future::poll_fn(|_| match has_paused.replace(true) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        std::future::poll_fn(|_| {
+            if has_paused.replace(true) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         })
         .await;
     }

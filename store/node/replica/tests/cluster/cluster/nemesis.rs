@@ -121,9 +121,10 @@ impl Cluster {
                 if peer.role == PeerRole::Voter && voters >= 3 && self.random.chance(2) =>
             {
                 self.stats.joint += 1;
-                let other = match self.random.chance(2) {
-                    true => PeerChange::Demote(peer.id),
-                    false => PeerChange::Remove(peer.id),
+                let other = if self.random.chance(2) {
+                    PeerChange::Demote(peer.id)
+                } else {
+                    PeerChange::Remove(peer.id)
                 };
                 vec![PeerChange::Promote(learner.id), other]
             }
@@ -251,9 +252,10 @@ impl Cluster {
         };
         let near = neighbours.iter().filter(|it| stores(it) == stores(region));
         let near: Vec<&Region> = near.collect();
-        let choice = match near.is_empty() || self.random.chance(10) {
-            true => self.random.pick(&neighbours.iter().collect::<Vec<_>>()),
-            false => self.random.pick(&near),
+        let choice = if near.is_empty() || self.random.chance(10) {
+            self.random.pick(&neighbours.iter().collect::<Vec<_>>())
+        } else {
+            self.random.pick(&near)
         };
         let Some(target) = choice.cloned() else {
             return;

@@ -84,9 +84,12 @@ pub(crate) fn search(cx: &mut Context<'_>, words: &[Bytes], syntax: Syntax) -> O
         let replies = matches.map(|it| query.reply(cx, it));
         return replies.collect::<Outcome<_>>().map(Reply::Array);
     };
-    let scored = matches.map(|it| match query.stores_distance {
-        true => (it.member, it.distance),
-        false => (it.member, it.score),
+    let scored = matches.map(|it| {
+        if query.stores_distance {
+            (it.member, it.distance)
+        } else {
+            (it.member, it.score)
+        }
     });
     sorted_sets::store(cx, key, &Vec::from_iter(scored))
 }

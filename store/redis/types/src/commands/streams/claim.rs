@@ -72,9 +72,10 @@ impl Claim {
             .unwrap_or(before.wrapping_add(u64::from(!self.returns_only_ids)));
         let consumer = stream.put_consumer(cx, group, &self.consumer, now_ms)?;
         stream.put_pending(cx, group, &consumer.pending(id, delivered_ms, deliveries))?;
-        self.claimed.push(match self.returns_only_ids {
-            true => Reply::text(id),
-            false => entry_reply(id, stream.get(cx, id)?),
+        self.claimed.push(if self.returns_only_ids {
+            Reply::text(id)
+        } else {
+            entry_reply(id, stream.get(cx, id)?)
         });
         Ok(())
     }

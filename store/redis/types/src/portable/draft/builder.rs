@@ -238,9 +238,10 @@ impl Builder {
             }
         }
         let entries = self.input.merge(cx, &mut self.unread, allowance)?;
-        match self.phase == Phase::SortingIndex && self.input.count() <= fan_in {
-            true => self.tree.append(cx, &entries),
-            false => self.output.push(cx, entries),
+        if self.phase == Phase::SortingIndex && self.input.count() <= fan_in {
+            self.tree.append(cx, &entries)
+        } else {
+            self.output.push(cx, entries)
         }
     }
 

@@ -56,9 +56,10 @@ impl Store {
         );
         let changes = workspace.finish();
         for (_, change) in &changes.keys {
-            match change.stored.as_deref().is_some_and(StoredValue::is_paged) {
-                true => assert_eq!(form, StringForm::Paged),
-                false => assert_eq!(change.pages, []),
+            if change.stored.as_deref().is_some_and(StoredValue::is_paged) {
+                assert_eq!(form, StringForm::Paged)
+            } else {
+                assert_eq!(change.pages, [])
             }
         }
         let events = Vec::from_iter(changes.keys.iter().map(|(_, it)| it.events.clone()));
