@@ -1,4 +1,7 @@
 //! The commands that are plain reads or puts of raw keys, and so need no unit.
+//!
+//! The direct calls of a pipeline run side by side, whereas jobs run in order. `STRLEN`, `TYPE` and the like
+//! are therefore direct too: as jobs, a pipeline of them across other stores' regions is ten times slower.
 
 use bytes::Bytes;
 use tinykv_client::PutOptions;
