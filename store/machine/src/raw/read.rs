@@ -246,6 +246,15 @@ impl View<'_> {
         Ok(pairs.collect())
     }
 
+    /// Returns the time from which a time to live is measured, or 0 if it is unknown. The store that set the
+    /// expiry may be ahead of this one, but has advanced the region to its time.
+    pub fn latest_time(&self) -> Result<PlacementTime, ViewError> {
+        if self.now == PlacementTime(0) {
+            return Ok(self.now);
+        }
+        Ok(self.now.max(self.machine_state()?.time))
+    }
+
     /// Scans the live keys of a range, clamped to the region.
     pub fn scan(&self, space: Space, scan: &Scan<'_>) -> Result<ScanResult, ViewError> {
         let mut scanned = ScanResult::default();

@@ -267,7 +267,14 @@ fn timed_value(
 ) -> Result<TimedValue, ViewError> {
     let value = view.get_part(space, key, values)?;
     view.reserve(value.as_ref().map_or(0, |it| it.payload.len()))?;
-    Ok(value.map(|value| (value, view.now)))
+    let reads_expiry =
+        values == Values::Omitted && value.as_ref().is_some_and(|it| it.expires_at.is_some());
+    let now = if reads_expiry {
+        view.latest_time()?
+    } else {
+        view.now
+    };
+    Ok(value.map(|value| (value, now)))
 }
 
 fn count_get(traffic: &Traffic, space: Space, key: &Bytes, found: &TimedValue) {

@@ -230,6 +230,17 @@ fn a_read_fails_until_region_time_confirms_an_expiry() {
 }
 
 #[test]
+fn a_time_to_live_counts_from_the_later_of_store_and_region() {
+    for (region_time, latest) in [(50, NOW), (120, PlacementTime(120))] {
+        let tree = Tree::new(region(b"", b""), region_time, &Values::new());
+        assert_eq!(
+            tree.view(ReadTier::Disk, |it| it.latest_time()).ok(),
+            Some(latest)
+        );
+    }
+}
+
+#[test]
 fn a_batch_get_reads_only_its_cache_misses_from_disk() {
     let tree = Tree::new(region(b"", b""), 0, &Values::new());
     let keys = ["a", "B", "c", "D"].map(Bytes::from);
