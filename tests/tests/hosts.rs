@@ -103,6 +103,7 @@ fn until_ready(cluster: &Cluster, node: Node) {
 fn until(cluster: &Cluster, mut holds: impl FnMut() -> bool) {
     let begin = tokio::time::Instant::now();
     while !holds() {
+        tinykv_cluster::pause_between_polls();
         assert!(begin.elapsed() < PATIENCE, "{}", cluster.logs());
     }
 }

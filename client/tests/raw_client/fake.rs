@@ -27,8 +27,8 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 pub(crate) use tikv::Node;
 pub(crate) use wire::Wire;
@@ -231,7 +231,7 @@ impl Fake {
                 .add_service(StoreServer::new(node));
             servers.spawn(async move {
                 let served = router
-                    .serve_with_incoming(TcpListenerStream::new(listener))
+                    .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)))
                     .await;
                 served.expect("the fake store serves");
             });
@@ -253,7 +253,7 @@ impl Fake {
             let router = Server::builder().add_service(PdServer::new(member));
             servers.spawn(async move {
                 let served = router
-                    .serve_with_incoming(TcpListenerStream::new(listener))
+                    .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)))
                     .await;
                 served.expect("the fake placement serves");
             });

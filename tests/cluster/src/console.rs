@@ -100,6 +100,7 @@ impl Cluster {
                 "{question:?}: {output:?}\n{}",
                 logs()
             );
+            crate::pause_between_polls();
         }
     }
 }

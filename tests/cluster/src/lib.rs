@@ -23,6 +23,7 @@ pub mod manifests;
 pub mod network;
 pub mod operator;
 pub mod packages;
+mod pause;
 mod ports;
 pub mod records;
 pub mod relocation;
@@ -41,6 +42,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 pub use group::ControlGroup;
+pub use pause::pause_between_polls;
 pub use ports::free_ports;
 pub use site::{Output, Site};
 pub use skip::skip;

@@ -1,18 +1,22 @@
 //! The commands and flags of released versions must still exist.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use super::{binary, versions};
 
 #[test]
 fn every_command_and_flag_of_every_version_is_still_there() {
+    let mut pages = BTreeMap::new();
     for version in versions() {
         let listed = std::fs::read_to_string(version.join("flags.txt")).expect("the flags");
         let mut lines = listed.lines().map(str::trim);
         while let Some(command) = lines.next() {
             let usage = lines.next().expect("a usage");
             let flags = lines.next().expect("flags");
-            let help = help(command);
+            let help = &*pages
+                .entry(command.to_owned())
+                .or_insert_with(|| help(command));
             // Strips the program name from a usage line.
             let arguments = |usage: &str| {
                 let rest = usage.split_once(' ').map_or("", |(_, rest)| rest);
@@ -28,7 +32,7 @@ fn every_command_and_flag_of_every_version_is_still_there() {
             );
             for flag in flags.split(' ') {
                 let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
-                let rest = after_flag(&help, name)
+                let rest = after_flag(help, name)
                     .unwrap_or_else(|| panic!("{command}: {name} is gone\n{help}"));
                 assert!(
                     value.is_empty() || rest.starts_with([' ', '=']) && rest.contains('<'),

@@ -270,7 +270,10 @@ fn a_loaded_script_runs_on_all_stores_until_it_is_flushed() {
     clients[1].check(&format!("EVAL \"{runaway}\" 0; KEYS q*"), "ERR; []");
     cluster.kill(Node::Store(0)).expect("killed");
     cluster.start(Node::Store(0)).expect("started");
-    let reopened = (0..POLLS_MAX).find_map(|_| Connection::open(&cluster.resp()[0]).ok());
+    let reopened = (0..600).find_map(|_| {
+        tinykv_cluster::pause_between_polls();
+        Connection::open(&cluster.resp()[0]).ok()
+    });
     clients[0] = Client(reopened.expect("the store listens"));
     clients[0].check(&format!("EVALSHA {id} 0; SCRIPT FLUSH"), "[4 2]; OK");
     for client in &mut clients {

@@ -176,7 +176,9 @@ fn expired_fields_stay_out_of_backups_and_exports() {
         &mut redis,
         &format!("HPEXPIRE h 1 FIELDS 2000 {}", names.join(" ")),
     );
-    while run(&mut redis, "HLEN h") != [Answer::Integer(1)] {}
+    while run(&mut redis, "HLEN h") != [Answer::Integer(1)] {
+        tinykv_cluster::pause_between_polls();
+    }
     create(&cluster);
     let plan = cluster.json("restore b --dry-run");
     assert!(

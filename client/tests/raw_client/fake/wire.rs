@@ -93,6 +93,8 @@ async fn relay(mut client: TcpStream, server: SocketAddr, mut mode: watch::Recei
     };
     let carried = async {
         let mut server = TcpStream::connect(server).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
         copy_bidirectional(&mut client, &mut server).await
     };
     tokio::select! {

@@ -1,6 +1,7 @@
 //! Regions of many keys and ranges at once: what the calls of newer clients of TiKV find is what the
 //! single look-ups find.
 
+use futures::future::join_all;
 use futures::stream;
 use tinykv_keys::memcomparable;
 use tinykv_proto::pdpb::{self, ErrorType};
@@ -58,7 +59,9 @@ async fn a_batch_query_matches_single_lookups() {
         assert_eq!(first.key_id_map.len(), keys.len());
         assert!(first.regions_by_id.contains_key(&regions[2].id));
         assert!(!first.regions_by_id.contains_key(&999_999));
-        for (at, region_key) in keys.into_iter().enumerate() {
+        // Each single look-up waits a second for its region's leader.
+        let compare = async |(at, region_key): (usize, bytes::Bytes)| {
+            let mut client = client.clone();
             let request = pdpb::GetRegionRequest {
                 header: header.clone(),
                 region_key,
@@ -74,7 +77,8 @@ async fn a_batch_query_matches_single_lookups() {
                 assert_eq!(found.region, single.region, "plain: {plain}, key {at}");
                 assert_eq!(found.leader, single.leader);
             }
-        }
+        };
+        join_all(keys.into_iter().enumerate().map(compare)).await;
     }
 
     let many = pdpb::QueryRegionRequest {

@@ -213,14 +213,23 @@ fn a_history_that_flushes_nothing_ends_with_a_flush() {
 
 #[test]
 fn crash_at_every_io_recovers_a_prefix() {
-    let mut recoveries = 0;
-    let mut traces = 0;
-    for seed in 0..cases(3) {
-        for (number, (name, options)) in (0..).zip(option_sets()) {
-            recoveries += crash_everywhere(seed * 1000 + number, name, &options);
-            traces += 1;
-        }
-    }
+    let crash_all = |number: u64, name, options| {
+        Vec::from_iter(
+            (0..cases(3)).map(|seed| crash_everywhere(seed * 1000 + number, name, &options)),
+        )
+    };
+    let counts = std::thread::scope(|scope| {
+        let sets = (0..).zip(option_sets());
+        let threads = Vec::from_iter(sets.map(|(number, (name, options))| {
+            scope.spawn(move || crash_all(number, name, options))
+        }));
+        Vec::from_iter(
+            threads
+                .into_iter()
+                .flat_map(|it| it.join().expect("every recovery is right")),
+        )
+    });
+    let (traces, recoveries) = (counts.len(), counts.iter().sum::<u64>());
     println!("{recoveries} crash recoveries of {traces} traces");
     assert!(traces >= 20, "only {traces} traces");
     assert!(recoveries >= 50_000, "only {recoveries} recoveries");
