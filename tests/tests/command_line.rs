@@ -68,8 +68,38 @@ impl Site {
 }
 
 #[test]
+fn every_role_reports_the_commit_of_its_program() {
+    for arguments in [&[][..], &["role-store"], &["role-placement"]] {
+        let output = Command::new(crate::binary())
+            .args(arguments)
+            .arg("--version")
+            .output();
+        let printed = String::from_utf8(output.expect("it runs").stdout).expect("text");
+        assert!(
+            printed.contains(concat!(env!("CARGO_PKG_VERSION"), " (")),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
 fn bench_measures_workloads_and_removes_its_keys() {
     let site = Site::start();
+    let brief = [
+        "bench",
+        "put",
+        "--keys",
+        "1",
+        "--duration",
+        "1",
+        "--warm-up",
+        "0",
+    ];
+    let notes = site.command(&brief).output().expect("it runs").stderr;
+    assert_eq!(
+        String::from_utf8_lossy(&notes).contains("not optimised"),
+        cfg!(debug_assertions)
+    );
     site.done(&["put", "tinykv-ctl/mine", "stays"]);
     for workload in [
         "put",
