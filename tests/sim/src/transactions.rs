@@ -29,6 +29,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_checker::Operation;
 use tinykv_client::retry::Failure;
+use tinykv_command::Command;
+use tinykv_command::locking::Locking;
 use tinykv_env::Prng;
 use tinykv_isolation::history::History;
 use tinykv_keys::KeyView;
@@ -217,6 +219,11 @@ impl Bank {
                 // finish its work.
                 RelayedCall::Raw(..) if !net.is_closing() && net.chance(30) => {}
                 RelayedCall::Raw(key, request, _, done) => {
+                    // Meanwhile the sweeper takes the transaction's earlier locks.
+                    if is_further_lock(&request) && !net.is_closing() && net.chance(8) {
+                        net.sleep(Duration::from_millis(800 + net.random_below(500)))
+                            .await;
+                    }
                     // A failed call stalls the store like a dropped one, so none may fail once all
                     // faults are healed.
                     let call = async {
@@ -346,4 +353,12 @@ async fn relay<T>(call: impl Future<Output = Option<T>>, mut done: oneshot::Send
 /// Converts a value to a string.
 pub(super) fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn is_further_lock(request: &RawLockingRequest) -> bool {
+    let command = Command::decode(&request.command).expect("what was encoded can be decoded");
+    matches!(
+        command.operation,
+        tinykv_command::Operation::Locking(Locking::Lock { .. })
+    )
 }

@@ -143,6 +143,11 @@ impl Link {
             attempt: 0,
         };
         self.state().check_attempt(target, &request);
+        let target = &mut target.clone();
+        // A real read continues while its store works on it, as a coordinator may do for long.
+        if matches!(request, Asked::Together(_)) {
+            target.timeout = self.state().deadline - sent_at;
+        }
         let send = |attempt| {
             id.attempt = attempt;
             let packet = request.clone().packet(id, wire::context(target, CLUSTER));
