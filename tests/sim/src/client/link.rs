@@ -104,7 +104,7 @@ impl Link {
         let mut state = self.state();
         assert!(
             state.now <= state.deadline,
-            "K5: a call goes on after its deadline"
+            "K5: a call continues past its deadline"
         );
         state.pending.clear();
         state.actions.push(NextAction::Finished(result));
