@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_command::Operation;
 use tinykv_command::journal::{Family, JournalCommand};
+use tinykv_command::value::PlacementTime;
 use tinykv_lsm::OriginId;
 use tinykv_machine::journal::retention::{Limits, Retention};
 use tinykv_machine::probe;
@@ -36,6 +37,8 @@ struct Upkeep {
     /// The applied index at the last update of `retention`.
     applied: u64,
     retention: Arc<Retention>,
+    /// The latest renewal of each family's journal, and the monotonic time at which it was first seen.
+    renewals: [(PlacementTime, Duration); Family::ALL.len()],
     leads: bool,
     /// Whether commands are in flight. Other regions do not wait for them.
     is_proposing: bool,
@@ -119,6 +122,11 @@ impl Upkeep {
         // The epoch is read before the journals, so a trim is refused if a split has revived its journal.
         let view = entry.view();
         self.leads = view.leads;
+        for (known, renewed) in self.renewals.iter_mut().zip(published_state(entry).renewed) {
+            if known.0 != renewed {
+                *known = (renewed, context.platform.now());
+            }
+        }
         let region = &view
             .state
             .as_ref()
@@ -129,9 +137,10 @@ impl Upkeep {
 
         let (state, now) = (published_state(entry), context.platform.now());
         let end = |family: Family| {
-            let renewed = state.renewed[family as usize];
-            let is_unread =
-                renewed.plus_ms(limits.lifetime().as_millis() as u64) <= context.clock.at(now);
+            // A renewal carries the time of its proposal, but its read continues only after the commit.
+            let (renewed, seen_at) = self.renewals[family as usize];
+            let is_unread = seen_at + limits.keep <= now
+                && renewed.plus_ms(limits.lifetime().as_millis() as u64) <= context.clock.at(now);
             (state.is_watched(family) && is_unread && policy.grace_until <= now)
                 .then_some(JournalCommand::End(family, renewed))
         };
