@@ -1,6 +1,7 @@
 //! Checks a member's state and responses against the invariants.
 
 use tinykv_placement::convert::region_from_proto;
+use tinykv_placement::schedule::Rule;
 use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::{pdpb, placement};
 use tinykv_raft::{GroupId, Term};
@@ -53,6 +54,18 @@ impl Member {
         self.check_peers_are_known()?;
         let state = self.state.read();
         context.invariants.placement.on_routes(&state, self.host.id)
+    }
+
+    /// Returns whether this member leads, and neither runs a repair nor knows a reason for one.
+    pub(crate) fn has_finished_repairs(&self) -> bool {
+        let Some(leadership) = self.life.as_ref().and_then(|it| it.service.leadership()) else {
+            return false;
+        };
+        let coordinator = leadership.coordinator();
+        let view = coordinator.view();
+        let mut reports = view.stores.values().flat_map(|it| &it.stats.integrity);
+        let mut rules = view.operators.values().map(|it| it.reason.rule);
+        reports.all(|it| it.unreadable.is_empty()) && rules.all(|it| it != Rule::DamagedReplica)
     }
 
     /// Checks that a leader knows the address of each peer in the group, including one that is
