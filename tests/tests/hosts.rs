@@ -15,7 +15,7 @@ use tinykv_cluster::resp::{Answer, Connection};
 use tinykv_cluster::{Cluster, Node, http, operator, scenario};
 use tinykv_env::Prng;
 
-use crate::{binary, within_limit};
+use crate::{binary, metric, within_limit};
 
 /// Timeout for the cluster to reach an expected state.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -81,16 +81,6 @@ fn page(cluster: &Cluster, store: usize, path: &str) -> u16 {
         path,
     ))
     .0
-}
-
-/// Returns the sum of a store's series that start with `name`.
-fn metric(cluster: &Cluster, store: usize, name: &str) -> u64 {
-    let text = within_limit(http::get(cluster.address(Node::Store(store)), "/metrics"));
-    let values = text
-        .lines()
-        .filter(|it| it.starts_with(name))
-        .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
-    values.reduce(|sum, value| sum + value).expect(name)
 }
 
 fn until_ready(cluster: &Cluster, node: Node) {

@@ -31,7 +31,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use tinykv_cluster::free_ports;
+use tinykv_cluster::{Cluster, Node, free_ports, http};
 
 /// Timeout of one test.
 const TIME_LIMIT: Duration = Duration::from_secs(180);
@@ -53,6 +53,16 @@ fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
         Ok(Err(problem)) => panic!("{problem}"),
         Err(_) => panic!("not done within {TIME_LIMIT:?}"),
     }
+}
+
+/// Returns the sum of a store's series that start with `name`.
+fn metric(cluster: &Cluster, store: usize, name: &str) -> u64 {
+    let text = within_limit(http::get(cluster.address(Node::Store(store)), "/metrics"));
+    let values = text
+        .lines()
+        .filter(|it| it.starts_with(name))
+        .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
+    values.reduce(|sum, value| sum + value).expect(name)
 }
 
 /// Returns a `--port-offset` for a playground of one store.

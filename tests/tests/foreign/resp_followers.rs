@@ -6,7 +6,7 @@ use tinykv_cluster::layout::Layout;
 use tinykv_cluster::{Cluster, Node, bench, scenario};
 
 use super::resp_units::Client;
-use crate::{binary, within_limit};
+use crate::{binary, metric, within_limit};
 
 const KEYS: u64 = 3_000;
 
@@ -25,19 +25,25 @@ fn followers_answer_reads_in_order_and_stale_only_on_request() {
     long_replies_arrive(&mut clients);
     pipelines_keep_their_order(&mut clients);
 
-    within_limit(layout.restore_leaders());
     let (follower, key) = (&mut clients[1], bench::key(0));
     follower.check(
         "CLIENT MAX-STALENESS -1; CLIENT MAX-STALENESS 60000",
         "ERR; OK",
     );
-    for _ in 0..20 {
-        follower.check(&format!("HGET {key} field"), "29");
-    }
-    for store in [0, 2] {
+    // A follower leaves reads to its leader until it has applied an answer of the current term.
+    let reads = format!("HGET {key} field; GET {key}s");
+    let served = || metric(&cluster, 1, "tinykv_store_follower_reads_total");
+    assert!((0..1_000).any(|_| {
+        within_limit(layout.restore_leaders());
+        let before = served();
+        follower.check(&reads, "29; 29");
+        served() == before + 2
+    }));
+    // The leader dies last. Otherwise the others could begin a new term, which voids that answer.
+    for store in [2, 0] {
         cluster.kill(Node::Store(store)).expect("it runs");
     }
-    follower.check(&format!("HGET {key} field; GET {key}s"), "29; 29");
+    follower.check(&reads, "29; 29");
 }
 
 fn reads_see_earlier_writes(clients: &mut [Client; 3]) {
