@@ -106,7 +106,7 @@ impl World {
         };
         !self.is_any_store_down_or_damaged()
             && !drill.table.as_ref().is_some_and(exists)
-            // A compaction can replace the table while the removal of its replicas is under way.
+            // A compaction can replace the table before placement has removed its replicas.
             && self.living_members().any(|it| it.has_finished_repairs())
             && self.newest_regions().iter().all(|(group, region)| {
                 let serving = self.stores.iter().filter(|store| {
