@@ -237,8 +237,11 @@ impl Raft {
         if let Some(bound) = self.vote_hold_remaining(request.token, request.first) {
             return Some(Refusal::Promised(bound));
         }
-        // A supported leader takes no vote hold of its own, because it sends few rounds.
-        if request.token.is_none() && self.supporters().is_some() {
+        // A supported leader takes no vote hold of its own, because it sends few rounds. One that
+        // has just woken or lost its support has none yet, and leaves stepping down to check-quorum.
+        let is_challenged =
+            request.kind == VoteKind::PreVote && matches!(self.role_state, RoleState::Leader(_));
+        if request.token.is_none() && (is_challenged || self.supporters().is_some()) {
             return Some(Refusal::Promised(self.round_hold));
         }
         let is_behind = request.last < self.log.last() && !planted(Mutant::VoteForShorterLog);
