@@ -78,8 +78,29 @@ fn a_large_value_on_slow_links_causes_no_election() {
             network.limit_bandwidth(Host::Own(Node::Store(store)), 20);
         }
         set_random(cluster, "key", 6_000_000);
-        assert_eq!(elections(), before, "{}", cluster.logs());
+        assert_eq!(
+            elections(),
+            before,
+            "{}{}",
+            timelines(cluster),
+            cluster.logs()
+        );
     });
+}
+
+/// Returns the recent events of all regions. The logs do not show elections.
+fn timelines(cluster: &Cluster) -> String {
+    let regions = cluster.json("region list");
+    let timeline = |region: &serde_json::Value| {
+        let line = format!("timeline region {}", region["id"]);
+        format!("{line}: {}\n", cluster.json(&line))
+    };
+    regions
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(timeline)
+        .collect()
 }
 
 #[test]
