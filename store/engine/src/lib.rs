@@ -72,6 +72,7 @@ pub type Upkeep = Maintenance;
 pub use bytes::Bytes;
 pub use tinykv_env::{Env, OsEnv};
 pub use tinykv_lsm::{
-    CompactionFilter, Compression, LevelStatistics, LsmError, LsmOptions, Statistics, WriteBatch,
+    CompactionFilter, Compression, DeadlineState, LevelStatistics, LsmError, LsmOptions,
+    Statistics, WriteBatch,
 };
 pub use tinykv_wal::{ReadError, WalError, WalOptions};

@@ -4,11 +4,15 @@
 //! tombstone covers it. A delete, or an entry that the compaction filter rejects, is dropped if it
 //! hides nothing in lower levels. Older versions are never needed, because any snapshot that can
 //! see them holds the memtables and tables they came from.
+//!
+//! The rewrite of one table also drops the entries that newer tables hide, and turns a rejected entry
+//! into a delete if it hides another.
 
 use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
 
+use crate::garbage::Overlaps;
 use crate::iter::Merge;
 use crate::key::{self, Kind};
 use crate::table::{TableSettings, TableWriter};
@@ -20,18 +24,28 @@ use crate::{CompactionFilter, LsmError};
 /// Bytes written between two progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 << 10;
 
+/// The knowledge about a key in the tables that are not being merged.
+pub(crate) enum OtherTables<'a> {
+    /// A test of whether no older version can exist.
+    NothingBelow(&'a dyn Fn(&[u8]) -> bool),
+    /// Exact lookups, for the rewrite of one table.
+    Lookups(Overlaps<'a>),
+}
+
 /// Parameters of the output tables.
 pub(crate) struct OutputOptions<'a> {
     /// The level of the output tables.
     pub(crate) level: usize,
     pub(crate) settings: TableSettings,
+    /// A lower bound of their largest sequence number. It keeps a rewritten table's place in level 0.
+    pub(crate) largest_sequence_min: u64,
     /// Size at which a new table is started, in bytes. Tables are always split between two keys.
     pub(crate) bytes_max: u64,
     /// The range tombstones to apply to the entries.
     pub(crate) covering: &'a Fragments,
     /// The range tombstones to write to the output tables.
     pub(crate) kept: &'a Fragments,
-    /// The compaction filter. It can drop only entries that hide nothing in lower levels.
+    /// The compaction filter.
     pub(crate) filter: Option<&'a dyn CompactionFilter>,
     /// The inclusive lower bound of the keys to write, or `None` for no bound.
     pub(crate) start: Option<&'a [u8]>,
@@ -46,7 +60,7 @@ pub(crate) fn build_tables(
     inner: &Arc<Inner>,
     merge: &mut Merge,
     output: &OutputOptions<'_>,
-    nothing_below: impl Fn(&[u8]) -> bool,
+    others: &mut OtherTables<'_>,
     wrote: &mut dyn FnMut(u64),
 ) -> Result<Vec<(usize, Arc<TableFile>)>, LsmError> {
     let mut builder = Builder {
@@ -59,7 +73,7 @@ pub(crate) fn build_tables(
         unreported_bytes: 0,
         on_progress: wrote,
     };
-    let built = builder.build(merge, nothing_below).and_then(|()| {
+    let built = builder.build(merge, others).and_then(|()| {
         if builder.finished.is_empty() {
             return Ok(());
         }
@@ -87,11 +101,7 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    fn build(
-        &mut self,
-        merge: &mut Merge,
-        nothing_below: impl Fn(&[u8]) -> bool,
-    ) -> Result<(), LsmError> {
+    fn build(&mut self, merge: &mut Merge, others: &mut OtherTables<'_>) -> Result<(), LsmError> {
         let mut last_user: Option<Vec<u8>> = None;
         match self.output.start {
             None => merge.first()?,
@@ -110,24 +120,7 @@ impl Builder<'_> {
             let last_user = last_user.get_or_insert_default();
             last_user.clear();
             last_user.extend_from_slice(user);
-            let (sequence, kind) = key::split_trailer(internal).unwrap_or((0, 0));
-            let covered = self.output.covering.covering_sequence(user, u64::MAX) > sequence;
-            let value = merge.value();
-            let unneeded = match self.output.filter {
-                _ if kind == Kind::Delete as u8 => true,
-                Some(filter) => !covered && filter.drops(user, &value),
-                None => false,
-            };
-            let is_hasty = planted(Mutant::TombstoneDroppedEarly);
-            let goes = covered || (unneeded && (nothing_below(user) || is_hasty));
-            if !goes {
-                self.add(internal, &value)?;
-            } else if let Some(filter) = self.output.filter
-                && !covered
-                && kind != Kind::Delete as u8
-            {
-                filter.on_dropped(user);
-            }
+            self.add_if_needed(internal, &merge.value(), others)?;
             merge.step()?;
         }
         let rest = self
@@ -137,6 +130,49 @@ impl Builder<'_> {
         if self.open.is_some() || !rest.is_empty() {
             let (number, writer) = self.take_or_create_writer()?;
             self.finish(number, writer, &rest)?;
+        }
+        Ok(())
+    }
+
+    fn add_if_needed(
+        &mut self,
+        internal: &[u8],
+        value: &[u8],
+        others: &mut OtherTables<'_>,
+    ) -> Result<(), LsmError> {
+        let (user, (sequence, kind)) = (
+            key::user_key(internal),
+            key::split_trailer(internal).unwrap_or((0, 0)),
+        );
+        if self.output.covering.covering_sequence(user, u64::MAX) > sequence {
+            return Ok(());
+        }
+        if let OtherTables::Lookups(overlaps) = others
+            && overlaps.is_hidden(user, sequence)
+        {
+            return Ok(());
+        }
+        let is_delete = kind == Kind::Delete as u8;
+        let rejecting = self
+            .output
+            .filter
+            .filter(|it| !is_delete && it.drops(user, value));
+        match others {
+            _ if !is_delete && rejecting.is_none() => return self.add(internal, value),
+            _ if planted(Mutant::TombstoneDroppedEarly) => {}
+            OtherTables::NothingBelow(nothing_below) => {
+                if !nothing_below(user) {
+                    return self.add(internal, value);
+                }
+            }
+            OtherTables::Lookups(overlaps) => {
+                if overlaps.has_older(user) {
+                    self.add(&key::encode(user, sequence, Kind::Delete), &[])?;
+                }
+            }
+        }
+        if let Some(filter) = rejecting {
+            filter.on_dropped(user);
         }
         Ok(())
     }
@@ -170,7 +206,8 @@ impl Builder<'_> {
         let number = self.inner.new_file_number();
         let context = &self.inner.context;
         let path = table_path(&context.dir, number);
-        let writer = TableWriter::create(&context.env, &path, self.output.settings, false)?;
+        let mut writer = TableWriter::create(&context.env, &path, self.output.settings, false)?;
+        writer.raise_largest_sequence(self.output.largest_sequence_min);
         self.created.push(number);
         Ok((number, writer))
     }

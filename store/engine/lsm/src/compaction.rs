@@ -5,8 +5,10 @@ mod filter;
 mod pick;
 mod run;
 
-pub use filter::CompactionFilter;
-pub(crate) use pick::{CompactionTask, Reservation, debt_bytes, pick, pick_matching, pick_small};
+pub use filter::{CompactionFilter, DeadlineState};
+pub(crate) use pick::{
+    CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_small,
+};
 pub(crate) use run::Compaction;
 
 #[cfg(test)]

@@ -29,6 +29,15 @@ pub struct Contents {
     pub entries: u64,
 }
 
+impl std::iter::Sum for Contents {
+    fn sum<I: Iterator<Item = Contents>>(parts: I) -> Contents {
+        parts.fold(Contents::default(), |sum, part| Contents {
+            bytes: sum.bytes + part.bytes,
+            entries: sum.entries + part.entries,
+        })
+    }
+}
+
 /// Returns the approximate size of `start..end` in the table, in bytes. An empty `end` means no
 /// upper bound.
 pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {

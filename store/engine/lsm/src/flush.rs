@@ -16,7 +16,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::build::{OutputOptions, build_tables};
+use crate::build::{OtherTables, OutputOptions, build_tables};
 use crate::compaction::Reservation;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
@@ -78,6 +78,7 @@ pub(crate) fn run(
     }
     let output = OutputOptions {
         level: 0,
+        largest_sequence_min: 0,
         settings: TableSettings::new(&inner.options, false),
         bytes_max: u64::MAX,
         covering: &tombstones,
@@ -92,7 +93,13 @@ pub(crate) fn run(
         let rate = pace::flush_rate(&inner.state(), &inner.options);
         pause(pace.on_write(bytes, rate, inner.context.env.now()));
     };
-    let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
+    let mut added = build_tables(
+        inner,
+        &mut merge,
+        &output,
+        &mut OtherTables::NothingBelow(&|_| false),
+        &mut wrote,
+    )?;
     if let Some((_, table)) = added.first() {
         // Ignore errors: the flush does not need these blocks, and a lookup that needs one reports
         // the error.

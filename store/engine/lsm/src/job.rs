@@ -9,8 +9,8 @@ use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
 use crate::compaction::{self, Compaction, CompactionTask, Reservation};
 use crate::flush;
+use crate::garbage::Tolerance;
 use crate::memtable::Memtable;
-use crate::reclaim;
 use crate::space;
 use crate::tree::Inner;
 use crate::version::{TableFile, Version};
@@ -173,11 +173,7 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
 /// Plans a part of a running compaction, or else the most urgent new one. Returns `None` at the
 /// concurrency limit.
 pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
-    if inner.space.next_check().is_some() {
-        // A compaction that did not fit on the disk may write less than it reads, so refine the
-        // estimates.
-        reclaim::mark_covered(&inner.state().version);
-    }
+    inner.survey.maybe_run(inner);
     let room = space::compaction_budget(inner);
     let mut jobs = inner.jobs.lock();
     if jobs.compactions() >= inner.options.compactions_max {
@@ -241,8 +237,8 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// Picks the rewrite of an abandoned table, a due compaction, or else one requested by a sweep or a
-/// compaction filter pass.
+/// Picks the rewrite of an abandoned table, a due compaction, or else one requested by a sweep, by
+/// garbage or by a compaction filter pass.
 fn pick_any(
     inner: &Inner,
     version: &Version,
@@ -253,13 +249,16 @@ fn pick_any(
     let (options, sweep) = (&inner.options, inner.state().sweeps.latest());
     let before = inner.revisit_before.load(Ordering::Relaxed);
     let is_old = |file: &TableFile| file.meta().number < before;
+    let tolerance = Tolerance::new(version, options, room);
     let pick = |room| {
+        let garbage = || compaction::pick_garbage(version, tolerance, busy, room);
         let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
                       is_rewritten: &dyn Fn(&TableFile) -> bool| {
             compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)
         };
         let is_abandoned = |file: &TableFile| file.damage.abandoned_gaps().is_some();
         wanted(&is_abandoned, &is_abandoned)
+            .or_else(|| tolerance.is_urgent().then(garbage)?)
             .or_else(|| compaction::pick(version, options, busy, room, pending_from))
             .or_else(|| {
                 let sweep = sweep.as_ref()?;
@@ -267,6 +266,7 @@ fn pick_any(
                     sweep.must_rewrite(file)
                 })
             })
+            .or_else(garbage)
             .or_else(|| wanted(&is_old, &is_old))
     };
     let choice = pick(room);

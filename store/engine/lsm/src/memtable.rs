@@ -5,6 +5,7 @@
 //! readers. A reader sees only entries up to its sequence number, so later inserts do not affect
 //! it. Range deletes and tables are inserted by one writer at a time (`tree::write`).
 
+mod live;
 mod spans;
 
 use std::collections::BTreeMap;
@@ -63,8 +64,8 @@ pub(crate) struct Memtable {
     deletes: AtomicU64,
     /// The state of the timer that flushes the memtable to reclaim deleted space.
     delete_timer: Mutex<Option<DeleteTimer>>,
-    /// One sampled user key for every [`SAMPLE_INTERVAL_BYTES`] written.
-    samples: Mutex<Vec<Bytes>>,
+    /// One sampled user key with its sequence number for every [`SAMPLE_INTERVAL_BYTES`] written.
+    samples: Mutex<Vec<(Bytes, u64)>>,
     /// The last change to each origin's applied index in this memtable.
     applied: Mutex<BTreeMap<OriginId, AppliedChange>>,
 }
@@ -173,7 +174,11 @@ impl Memtable {
             if bytes / SAMPLE_INTERVAL_BYTES > sampled
                 && let Operation::Put { key, .. } | Operation::Delete { key } = operation
             {
-                self.samples.lock().push(Bytes::copy_from_slice(key));
+                let count = (bytes / SAMPLE_INTERVAL_BYTES - sampled) as usize;
+                let sample = (Bytes::copy_from_slice(key), sequence);
+                self.samples
+                    .lock()
+                    .extend(std::iter::repeat_n(sample, count));
             }
         }
         drop(list);

@@ -15,6 +15,7 @@ use crate::batch::OriginId;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::codec::Malformed;
+use crate::garbage::Survey;
 use crate::job::Jobs;
 use crate::memtable::Memtable;
 use crate::pace::RateLimiter;
@@ -114,6 +115,7 @@ pub(crate) fn open(
         stalls: StallTimer::default(),
         rate_limiter: RateLimiter::default(),
         space: SpaceTracker::default(),
+        survey: Survey::new(context.env.now()),
         options,
         context,
         _lock: lock,

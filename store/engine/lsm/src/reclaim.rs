@@ -2,8 +2,7 @@
 //!
 //! A flush removes every table that its range deletes cover completely. Its version edit drops
 //! those tables without reading or rewriting them, and snapshots retain the versions that reference
-//! them. Partly covered tables and point deletes are reclaimed when the flushed table is compacted
-//! into lower levels.
+//! them. Partly covered tables and point deletes leave [garbage](crate::garbage).
 //!
 //! A memtable is normally flushed when it is full, which never happens if writes stop. A memtable
 //! whose deletes would free enough space is therefore flushed after a delay.
@@ -15,13 +14,14 @@ use std::time::Duration;
 
 use crate::compaction::Reservation;
 use crate::extent;
+use crate::garbage::State;
 use crate::job::RangeClaim;
 use crate::memtable::{DeleteTimer, Memtable};
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::{Version, table_path};
+use crate::version::table_path;
 use crate::{LsmError, LsmOptions};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
@@ -88,26 +88,6 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     }
 }
 
-/// Estimates how much of each table is covered by the range deletes of newer tables. Reads index
-/// blocks.
-pub(crate) fn mark_covered(version: &Version) {
-    let deleting = version
-        .files()
-        .filter(|(_, file)| file.meta().range_tombstones > 0);
-    // Skip unreadable tables. The operation that needs one reports the error.
-    let tables: Vec<_> = deleting.filter_map(|(_, file)| file.table().ok()).collect();
-    let tombstones = Fragments::merge(tables.iter().map(|t| t.tombstones().as_ref()), u64::MAX);
-    for (_, file) in version.files() {
-        let meta = file.meta();
-        let above = tombstones.iter().filter(|fragment| {
-            let is_newer = |sequence: &u64| *sequence > meta.largest_sequence;
-            fragment.sequences.first().is_some_and(is_newer)
-        });
-        let covered = above.map(|f| extent::size_inside(file, &f.start, &f.end));
-        file.set_covered_bytes(covered.sum());
-    }
-}
-
 /// Starts the active memtable's delete timer unless it is running, and notifies workers of the new
 /// deadline.
 pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
@@ -153,13 +133,17 @@ pub(crate) fn rotate_if_due(inner: &Inner) {
 /// Returns whether flushing the active memtable frees enough space to justify the compaction that
 /// may follow.
 fn is_worth_flushing(state: &SuperVersion, options: &LsmOptions) -> bool {
-    let (mut bytes, mut entries) = (0, 0);
+    let (mut bytes, mut entries, mut sampled) = (0, 0, 0);
     for (_, file) in state.version.files() {
         bytes += file.meta().size;
         entries += file.meta().entries;
+        sampled += file.bytes_in(&[State::Deleted]);
     }
     let enough = (options.memtable_bytes_max / MEMTABLE_DIVISOR).min(bytes / TREE_DIVISOR);
-    // Assume that each delete removes an entry of average size.
+    if sampled > enough {
+        return true;
+    }
+    // The survey may lag. Assume that each delete removes an entry of average size.
     let mut freed = state.active.deletes().saturating_mul(bytes) / entries.max(1);
     let fragments = state.active.fragments();
     let mut fragments = fragments.iter();

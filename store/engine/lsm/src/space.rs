@@ -91,9 +91,13 @@ pub(crate) fn available_bytes(inner: &Inner) -> u64 {
 /// Returns the bytes that a compaction may write, without subtracting the compactions in progress.
 pub(crate) fn compaction_budget(inner: &Inner) -> u64 {
     let available = available_bytes(inner);
+    spare_bytes(inner, available).min(inner.space.bytes_max(available, inner.context.env.now()))
+}
+
+/// Returns the part of the `available` space that flushes, the log and the MANIFEST do not need.
+pub(crate) fn spare_bytes(inner: &Inner, available: u64) -> u64 {
     let kept = unflushed_bytes(&inner.state()) + inner.options.memtable_bytes_max / SLACK_DIVISOR;
-    let room = available.saturating_sub(kept);
-    room.min(inner.space.bytes_max(available, inner.context.env.now()))
+    available.saturating_sub(kept)
 }
 
 /// Returns the space to reserve for flushes, which take priority over compactions.

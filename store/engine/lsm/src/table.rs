@@ -26,6 +26,7 @@ mod medium;
 mod open_files;
 mod read_ahead;
 mod reader;
+mod sample;
 mod writer;
 
 #[cfg(any(test, feature = "fuzzing"))]

@@ -26,6 +26,7 @@ use tinykv_sync::{ArcSwap, Condvar, Mutex};
 use crate::batch::{OriginId, WriteBatch};
 use crate::changes::Changes;
 use crate::extent::Contents;
+use crate::garbage::Survey;
 use crate::job::{self, Job, Jobs};
 use crate::key::Sequence;
 use crate::memtable::Memtable;
@@ -75,6 +76,7 @@ pub(crate) struct Inner {
     pub(crate) stalls: StallTimer,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) space: SpaceTracker,
+    pub(crate) survey: Survey,
     /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
 }
@@ -215,7 +217,7 @@ impl Lsm {
     }
 
     /// Schedules every existing table for another pass through the compaction filter, at the lowest
-    /// priority. Nothing else compacts expired entries in ranges that receive no writes.
+    /// priority. Only a filter without [deadlines](crate::CompactionFilter::deadline) needs this.
     ///
     /// Call this periodically, as the standalone store does, but note that it rewrites all tables.
     /// The request is not persisted. Does nothing without a filter.
@@ -233,12 +235,15 @@ impl Lsm {
     }
 
     /// Returns the time after which work may become due without a change notification, or `None` if
-    /// none will. Such work is a flush that frees deleted space after writes have stopped, or a
-    /// compaction that is waiting for disk space.
+    /// none will. Such work is a flush that frees deleted space after writes have stopped, a
+    /// compaction that is waiting for disk space, or a search for garbage.
     pub fn work_due_in(&self) -> Option<Duration> {
         let due = reclaim::time_until_delete_flush(&self.inner);
         let checked = self.inner.space.next_check();
-        due.into_iter().chain(checked).min()
+        [due, checked, self.inner.survey.due_in(&self.inner)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns whether due compactions are waiting for disk space.
@@ -295,14 +300,10 @@ impl Lsm {
         extent::approximate_contents(&self.inner.state().version, start, end)
     }
 
-    /// Returns the approximate number of memtable entries in `start..end`, including overwritten
-    /// and deleted ones. An empty `end` means no upper bound. Performs no I/O.
+    /// Returns the approximate number of memtable entries in `start..end` that are live.
+    /// An empty `end` means no upper bound. Performs no I/O.
     pub fn approximate_entries_in_memory(&self, start: &[u8], end: &[u8]) -> u64 {
-        let state = self.inner.state();
-        state
-            .memtables()
-            .map(|it| it.entries_between(start, end))
-            .sum()
+        self.live_in_memory(start, end).entries
     }
 
     /// Returns a key that splits `start..end` roughly in half by size, including memtables. An

@@ -66,6 +66,23 @@ impl Version {
         files.get(first..last).unwrap_or(&[])
     }
 
+    /// Returns the tables that overlap the range as sorted runs, newest first: one for each table of
+    /// level 0, and one for each other level.
+    pub(crate) fn runs<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = &'a [Arc<TableFile>]> {
+        let newest = self
+            .level(0)
+            .iter()
+            .filter(|it| it.meta().range.overlaps(range));
+        let sorted = (1..self.level_count()).map(|level| self.overlapping(level, range));
+        newest
+            .map(std::slice::from_ref)
+            .chain(sorted)
+            .filter(|run| !run.is_empty())
+    }
+
     /// Returns whether any table of the level overlaps the range.
     pub(crate) fn overlaps(&self, level: usize, range: &KeyRange) -> bool {
         if level == 0 {

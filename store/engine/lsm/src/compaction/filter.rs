@@ -5,8 +5,7 @@ use std::ptr;
 
 /// Identifies obsolete values, such as expired ones, for compactions to drop.
 ///
-/// A compaction applies the filter to the newest version of a key when no older version remains in
-/// lower levels, so dropping an entry never exposes an older one. There is no guarantee of when or
+/// Dropping an entry never exposes an older version of its key. There is no guarantee of when or
 /// whether the filter runs. Readers must therefore hide the entries that it would drop, and an
 /// entry that it has once dropped must never become valid again. Snapshots retain their tables, so
 /// an existing snapshot is not affected.
@@ -21,6 +20,28 @@ pub trait CompactionFilter: Debug + Send + Sync {
     /// Reports that a compaction has left an entry out. [`CompactionFilter::drops`] may accept an entry
     /// at several levels before that.
     fn on_dropped(&self, _key: &[u8]) {}
+
+    /// Returns the time from which an entry is obsolete, in the filter's own unit, or `None` if it has
+    /// no such time. The tree rewrites a table once enough of its deadlines have passed.
+    fn deadline(&self, _key: &[u8], _value: &[u8]) -> Option<u64> {
+        None
+    }
+
+    /// Returns the present state of an entry with this deadline.
+    fn deadline_state(&self, _key: &[u8], _deadline: u64) -> DeadlineState {
+        DeadlineState::Future
+    }
+}
+
+/// The state of an entry that has a [deadline](CompactionFilter::deadline).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadlineState {
+    /// The entry is live.
+    Future,
+    /// The entry is obsolete, but the filter does not drop it yet. This state may depend on a clock.
+    Due,
+    /// [`CompactionFilter::drops`] accepts the entry.
+    Droppable,
 }
 
 /// Two filters are equal if they are the same object.

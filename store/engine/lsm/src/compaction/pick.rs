@@ -22,11 +22,11 @@
 //! When no level is over its target, tables with range tombstones or mostly deletes are moved down
 //! to free the deleted space. When no job is running, the levels above the last are drained until
 //! they are small compared with it, because they may hold newer versions of its keys. The lowest
-//! priority goes to the tables of a [sweep](crate::sweep), and to those due for another pass
-//! through the compaction filter.
+//! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
+//! and those due for another pass through the compaction filter.
 //!
 //! A compaction is not chosen if its output does not fit on the disk. When disk space is low,
-//! tables with deletes have the highest priority.
+//! rewrites for garbage have the highest priority.
 //!
 //! A [damaged](crate::damage) table on which a compaction has failed is left out until it is
 //! abandoned. If that keeps level 0 from moving down, its newer tables are merged with each other.
@@ -36,6 +36,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::LsmOptions;
+use crate::garbage::{State, Tolerance};
 use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
 
@@ -45,9 +46,6 @@ const LAST_LEVEL_DIVISOR: u64 = 8;
 
 /// A level 0 table is small if its size is at most `1 / SMALL_TABLE_DIVISOR` of a memtable.
 const SMALL_TABLE_DIVISOR: u64 = 16;
-
-/// Disk space is considered low when this many full-size tables do not fit.
-const LOW_SPACE_TABLES: u64 = 4;
 
 /// The tables and key range claimed by a running job. No conflicting compaction may be chosen.
 #[derive(Clone, Debug)]
@@ -78,7 +76,7 @@ pub(crate) struct CompactionTask {
     /// The source level.
     pub(crate) from: usize,
     /// The output level. It equals `from` when merging the newest tables of level 0 or rewriting a
-    /// table of the last level.
+    /// single table.
     pub(crate) to: usize,
     /// Tables to merge, with their level.
     pub(crate) inputs: Vec<(usize, Arc<TableFile>)>,
@@ -98,22 +96,28 @@ impl CompactionTask {
         }
     }
 
-    /// Returns the estimated output size in bytes, assuming that each delete is small and removes
-    /// one value.
+    /// Returns the estimated output size in bytes.
     pub(crate) fn output_bytes(&self) -> u64 {
-        if self.is_move {
-            return 0;
+        let written = self.inputs.iter().filter(|_| !self.is_move);
+        written.map(|(_, file)| file.live_bytes()).sum()
+    }
+
+    /// Returns the table that the task rewrites alone in its level, if that is all it does.
+    pub(crate) fn rewritten(&self) -> Option<&Arc<TableFile>> {
+        match &self.inputs[..] {
+            [(_, file)] if self.from == self.to => Some(file),
+            _ => None,
         }
-        let (mut bytes, mut entries, mut deletes) = (0, 0, 0);
-        for (_, file) in &self.inputs {
-            bytes += file.live_bytes();
-            entries += file.meta().entries;
-            deletes += file.meta().deletes;
+    }
+
+    fn rewrite(level: usize, file: &Arc<TableFile>) -> CompactionTask {
+        CompactionTask {
+            from: level,
+            to: level,
+            inputs: vec![(level, file.clone())],
+            range: file.meta().range.clone(),
+            is_move: false,
         }
-        let values = entries.saturating_sub(deletes);
-        let kept = values.saturating_sub(deletes);
-        let share = u128::from(bytes) * u128::from(kept) / u128::from(values.max(1));
-        u64::try_from(share).unwrap_or(bytes)
     }
 }
 
@@ -188,10 +192,6 @@ pub(crate) fn pick(
             pick_in_level(version, options, &targets, busy, level, is_delete_heavy)
         })
     };
-    let is_short = room < options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES);
-    if let Some(choice) = is_short.then(stale).flatten() {
-        return Some(choice);
-    }
     let small = || pick_small(version, options, busy, room, pending_from);
     // Once back-pressure starts, moving tables down takes priority, because small merges alone
     // would never end.
@@ -336,14 +336,28 @@ pub(crate) fn pick_matching(
             let range = &file.meta().range;
             file.meta().size <= room && !busy.iter().any(|b| b.conflicts_with((last, last), range))
         });
-        free.next().map(|file| CompactionTask {
-            from: last,
-            to: last,
-            inputs: vec![(last, file.clone())],
-            range: file.meta().range.clone(),
-            is_move: false,
-        })
+        free.next().map(|file| CompactionTask::rewrite(last, file))
     })
+}
+
+/// Picks the table with the largest share of garbage, if that exceeds the tolerance.
+pub(crate) fn pick_garbage(
+    version: &Version,
+    tolerance: Tolerance,
+    busy: &[&Reservation],
+    room: u64,
+) -> Option<CompactionTask> {
+    let candidates = version.files().filter(|(level, file)| {
+        tolerance.is_exceeded(file, &[State::Garbage])
+            && file.live_bytes() <= room
+            && is_available(file, busy)
+            && !busy
+                .iter()
+                .any(|it| it.conflicts_with((*level, *level), &file.meta().range))
+    });
+    let (level, file) =
+        candidates.min_by_key(|(_, it)| it.live_bytes() * 100 / it.meta().size.max(1))?;
+    Some(CompactionTask::rewrite(level, file))
 }
 
 /// Returns whether the table has range tombstones or mostly deletes, so that moving it down frees

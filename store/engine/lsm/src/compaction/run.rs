@@ -17,10 +17,11 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 
 use crate::LsmError;
-use crate::build::{OutputOptions, build_tables};
+use crate::build::{OtherTables, OutputOptions, build_tables};
 use crate::compaction::CompactionTask;
 use crate::damage::SkippedGaps;
 use crate::extent;
+use crate::garbage::Overlaps;
 use crate::iter::{LevelIter, Merge, Source};
 use crate::job::{JobReport, RangeClaim};
 use crate::pace;
@@ -303,7 +304,9 @@ impl Compaction {
             ReadPolicy::ReadOnce,
         )));
         plan.gaps.apply_to(&mut sources);
+        let rewritten = self.task.rewritten();
         let output = OutputOptions {
+            largest_sequence_min: rewritten.map_or(0, |it| it.meta().largest_sequence),
             level: self.task.to,
             settings: TableSettings::new(&inner.options, self.levels_below().is_empty()),
             bytes_max: match self.task.to {
@@ -329,8 +332,13 @@ impl Compaction {
                     .on_write(bytes, rate, inner.context.env.now()),
             );
         };
+        let overlaps = rewritten.and_then(|it| Overlaps::new(&self.version, it));
+        let others = &mut overlaps.map_or(
+            OtherTables::NothingBelow(&nothing_below),
+            OtherTables::Lookups,
+        );
         let merge = &mut Merge::new(sources);
-        let tables = build_tables(inner, merge, &output, nothing_below, &mut wrote)?;
+        let tables = build_tables(inner, merge, &output, others, &mut wrote)?;
         // Estimate the bytes read by assuming that all parts are equal in size.
         let bytes: u64 = plan.inputs.iter().map(|(_, file)| file.meta().size).sum();
         let report = JobReport {
@@ -365,6 +373,8 @@ impl Compaction {
         }
         inner.commit_or_remove(self.version_edit(&added), added, &[], None)?;
         inner.counters.record_compaction(&report, plan.parts());
+        let KeyRange { start, end, .. } = self.task.range.clone();
+        inner.survey.on_resized([start, end]);
         drop(claim);
         Ok(())
     }

@@ -380,10 +380,9 @@ fn a_compaction_that_exceeds_the_free_space_is_not_picked() {
     };
     let chosen = |room| super::pick(&version, &options, &[], room, u64::MAX).map(|c| numbers(&c));
     assert_eq!(chosen(u64::MAX), Some(vec![3, 6]));
-    assert_eq!(chosen(399), Some(vec![2, 7]), "deletes go first");
-    // Of 12 values 4 go.
-    assert_eq!(chosen(53), Some(vec![2, 7]));
-    assert_eq!(chosen(52), None);
+    assert_eq!(chosen(80), Some(vec![2, 7]));
+    assert_eq!(chosen(79), Some(vec![8, 9]));
+    assert_eq!(chosen(59), None);
     assert_eq!(
         pick_old(&version, &options, &[], 2).map(|c| numbers(&c)),
         Some(vec![1])

@@ -9,46 +9,17 @@ use crate::skiplist::Entry;
 use crate::table::KeySpan;
 
 /// Approximate memory overhead of an entry, in bytes.
-const ENTRY_OVERHEAD_BYTES: u64 = 48;
+pub(super) const ENTRY_OVERHEAD_BYTES: u64 = 48;
 /// A memtable up to this size, which has at most 2048 entries, is scanned instead of using its
 /// samples.
 const WALK_BYTES_MAX: u64 = 256 << 10;
 
-/// Maximum number of entries counted exactly before switching to an estimate.
-const EXACT_COUNT_MAX: u64 = 512;
-
 impl Memtable {
-    /// Returns the approximate number of entries in `start..end`. An empty `end` means no upper
-    /// bound.
-    pub(crate) fn entries_between(&self, start: &[u8], end: &[u8]) -> u64 {
-        let is_inside = |key: &[u8]| key >= start && (end.is_empty() || key < end);
-        let first = self.list.seek(&key::encode_seek(start, key::SEQUENCE_MAX));
-        let (mut entries, mut bytes) = (0, 0);
-        for entry in std::iter::successors(first, |entry| Entry::next(*entry)) {
-            let user = key::user_key(entry.key());
-            if !is_inside(user) {
-                break;
-            }
-            entries += 1;
-            bytes += ENTRY_OVERHEAD_BYTES + (user.len() + entry.value_bytes()) as u64;
-            if entries == EXACT_COUNT_MAX {
-                let samples = self
-                    .samples
-                    .lock()
-                    .iter()
-                    .filter(|key| is_inside(key))
-                    .count();
-                return entries.max(samples as u64 * SAMPLE_INTERVAL_BYTES * entries / bytes);
-            }
-        }
-        entries
-    }
-
     /// Calls `each` with stretches that cover the keys in `start..end`. An empty `end` means no
     /// upper bound.
     pub(crate) fn for_each_span(&self, start: &[u8], end: &[u8], mut each: impl FnMut(KeySpan)) {
         if self.bytes() > WALK_BYTES_MAX {
-            for key in self.samples.lock().iter() {
+            for (key, _) in self.samples.lock().iter() {
                 each(KeySpan {
                     after: key.clone(),
                     last: key.clone(),

@@ -73,11 +73,14 @@ impl PointReader {
                 index: None,
             });
         }
+        let is_counted = self.fetch != ReadPolicy::ReadOnce;
         let passes = filter.is_none() || {
             let Some(passes) = self.check_filter(filter, user)? else {
                 return Ok(Lookup::NeedsRead);
             };
-            self.table.filter_counters().record_check(passes);
+            if is_counted {
+                self.table.filter_counters().record_check(passes);
+            }
             passes
         };
         if !passes {
@@ -89,7 +92,7 @@ impl PointReader {
         let Some(found) = self.seek_data(handle, user, target)? else {
             return Ok(Lookup::NeedsRead);
         };
-        if found == Lookup::Missing && !filter.is_none() {
+        if found == Lookup::Missing && !filter.is_none() && is_counted {
             self.table.filter_counters().record_false_positive();
         }
         Ok(found)

@@ -127,6 +127,11 @@ impl TableWriter {
         &self.last_key
     }
 
+    /// Raises the table's largest sequence number, which orders level 0.
+    pub(crate) fn raise_largest_sequence(&mut self, sequence: u64) {
+        self.properties.largest_sequence = self.properties.largest_sequence.max(sequence);
+    }
+
     /// Appends an entry, which must sort after all earlier ones.
     pub(crate) fn add(&mut self, internal: &[u8], value: &[u8]) -> Result<(), LsmError> {
         assert!(

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use tinykv_sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tinykv_sync::atomic::{AtomicBool, Ordering};
 
 use tinykv_env::Env;
 use tinykv_sync::Mutex;
@@ -10,6 +10,7 @@ use tinykv_sync::Mutex;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::damage::DamageCell;
+use crate::garbage::{SampleCell, State};
 use crate::key;
 use crate::range::KeyRange;
 use crate::table::{Properties, ReadPolicy, Table, TableIter, TableSource, TableSummary};
@@ -130,8 +131,7 @@ pub(crate) struct TableFile {
     /// Set once the edit that removes the table is durable. Dropping the last reference then queues
     /// the file for removal.
     obsolete: AtomicBool,
-    /// The latest estimate of the bytes covered by other tables' range deletes.
-    covered_bytes: AtomicU64,
+    pub(crate) samples: SampleCell,
     pub(crate) damage: DamageCell,
 }
 
@@ -142,7 +142,7 @@ impl TableFile {
             context: context.clone(),
             table: OnceLock::new(),
             obsolete: AtomicBool::new(false),
-            covered_bytes: AtomicU64::new(0),
+            samples: SampleCell::default(),
             damage: DamageCell::default(),
         })
     }
@@ -188,12 +188,14 @@ impl TableFile {
 
     /// Returns the approximate number of bytes that a compaction must rewrite.
     pub(crate) fn live_bytes(&self) -> u64 {
-        let covered = self.covered_bytes.load(Ordering::Relaxed);
-        self.meta.size.saturating_sub(covered)
+        self.meta
+            .size
+            .saturating_sub(self.bytes_in(&[State::Garbage]))
     }
 
-    pub(crate) fn set_covered_bytes(&self, bytes: u64) {
-        self.covered_bytes.store(bytes, Ordering::Relaxed);
+    /// Returns the approximate size of the entries that are known to be in one of these states.
+    pub(crate) fn bytes_in(&self, states: &[State]) -> u64 {
+        (self.meta.size as f64 * self.samples.share(states)) as u64
     }
 
     /// Marks the file for removal when the last version that references it is dropped.

@@ -17,6 +17,7 @@ mod compaction_filter;
 mod corruption;
 mod crash;
 mod faults;
+mod garbage;
 mod limits;
 mod middle;
 mod model;

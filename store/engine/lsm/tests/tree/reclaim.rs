@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tinykv_env::{Prng, SimEnv};
 use tinykv_lsm::{JobKind, Lsm, LsmOptions, WriteBatch};
 
-use crate::support::{Model, Step, cases, check, history, tiny};
+use crate::support::{Model, Step, cases, check, history, rest, tiny};
 
 const DIR: &str = "/tree";
 /// Longer than deletes rest in memory.
@@ -106,22 +106,22 @@ fn an_idle_tree_gives_deleted_space_back() {
         let env = SimEnv::new(1);
         let lsm = open(&env, roomy());
         fill(&lsm, 1000);
+        rest(&env, &lsm);
         let before = table_bytes(&lsm);
-        assert_eq!(lsm.work_due_in(), None);
         let seen = lsm.changes().count();
         write(&lsm, delete);
         assert_ne!(lsm.changes().count(), seen, "a waiting thread is woken");
         assert!(lsm.plan().is_none());
         let due_in = lsm.work_due_in().expect("a flush will come");
         assert!(due_in > Duration::ZERO && due_in < LATER);
-        env.advance(due_in);
+        env.advance(Duration::from_secs(10));
         let job = lsm.plan().expect("the flush");
         assert_eq!(job.kind(), JobKind::Flush);
         job.run().expect("flush");
         lsm.settle().expect("settle");
         let after = table_bytes(&lsm);
         assert!(after * 5 < before, "{after} of {before} bytes are left");
-        assert_eq!(lsm.work_due_in(), None);
+        rest(&env, &lsm);
     }
 }
 
@@ -130,11 +130,13 @@ fn deletes_that_free_little_wait_for_a_full_memtable() {
     let env = SimEnv::new(1);
     let lsm = open(&env, roomy());
     fill(&lsm, 1000);
+    rest(&env, &lsm);
     for number in 0..3 {
         write(&lsm, |batch| batch.delete(key(number)));
         env.advance(LATER);
         assert!(lsm.plan().is_none());
-        assert_eq!(lsm.work_due_in(), None, "it is not looked at again");
+        rest(&env, &lsm);
+        assert!(lsm.statistics().memtable_bytes > 0);
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tinykv_env::{Call, Env, Fault, Prng, SimEnv, SystemError};
 use tinykv_lsm::{JobKind, Lsm, LsmOptions, WriteBatch};
 
-use crate::support::tiny;
+use crate::support::{rest, tiny};
 
 const DIR: &str = "/tree";
 
@@ -23,7 +23,7 @@ fn flushed(lsm: &Lsm, prefix: &str) {
 }
 
 /// Sets the disk's capacity so that `bytes` bytes are free.
-fn leave(env: &SimEnv, bytes: u64) {
+pub(crate) fn leave(env: &SimEnv, bytes: u64) {
     const LARGE: u64 = 1 << 60;
     env.set_capacity(Some(LARGE));
     let free = env.available_space(Path::new(DIR)).expect("free space");
@@ -60,7 +60,8 @@ fn a_compaction_waits_until_its_output_fits() {
     let job = lsm.plan().expect("it fits");
     assert!(matches!(job.kind(), JobKind::Compaction { from: 0, .. }));
     job.run().expect("compaction");
-    assert_eq!(lsm.work_due_in(), None);
+    assert!(!lsm.waits_for_space());
+    rest(&env, &lsm);
 }
 
 #[test]
@@ -127,9 +128,7 @@ fn compacting_range_deleted_data_needs_no_free_space() {
     batch.delete_range("a001", "a099");
     lsm.write(&batch).expect("write");
     lsm.flush().expect("flush");
-    // The first look finds that it does not fit, the next one why it does.
-    lsm.settle().expect("settle");
-    lsm.settle().expect("settle");
+    rest(&env, &lsm);
     let left = bytes(&lsm);
     assert!(left * 4 < full, "{left} of {full} bytes are left");
     assert!(lsm.snapshot().get(b"a099").expect("get").is_some());

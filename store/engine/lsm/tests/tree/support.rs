@@ -407,6 +407,18 @@ impl Driver {
     }
 }
 
+/// Runs jobs and lets time pass, as a worker does, until the tree expects no further work.
+pub(crate) fn rest(env: &tinykv_env::SimEnv, lsm: &Lsm) {
+    for _ in 0..1_000 {
+        lsm.settle().expect("settle");
+        let Some(wait) = lsm.work_due_in() else {
+            return;
+        };
+        env.advance(wait);
+    }
+    panic!("the tree does not come to rest");
+}
+
 /// L5: the directory holds the live tables, one MANIFEST, CURRENT and LOCK, and nothing else.
 pub(crate) fn check_files(env: &dyn Env, dir: &Path, lsm: &Lsm, what: &str) {
     let levels = lsm.statistics().levels;

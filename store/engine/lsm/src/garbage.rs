@@ -1,0 +1,159 @@
+//! Measures the garbage in tables, and decides when a table is worth rewriting.
+//!
+//! Each table has a [sample](samples) of its entries, weighted by size. A [survey] keeps checking which
+//! of them have been deleted or replaced, have expired, or are deletes that hide nothing. A table with
+//! enough garbage is *rewritten* in its level. The rewrite looks up each key in the
+//! [other tables](overlaps), so it needs disk space only for the live part of that one table.
+//!
+//! Samples are drawn from the files and kept in memory. They only choose work, and never decide what
+//! is dropped.
+
+mod overlaps;
+mod samples;
+mod survey;
+
+use bytes::Bytes;
+
+use crate::range::KeyRange;
+use crate::version::{TableFile, Version};
+use crate::{Contents, Lsm, LsmOptions, extent, space};
+
+pub(crate) use overlaps::Overlaps;
+pub(crate) use samples::{SampleCell, State};
+pub(crate) use survey::Survey;
+
+/// The share of garbage at which a new table is rewritten. Ordinary compactions may still reach it.
+const SHARE_OF_NEW: f64 = 1.0 / 2.0;
+/// The share at which any other table is rewritten.
+const SHARE_OF_OLD: f64 = 1.0 / 5.0;
+/// The share at which a table is rewritten on a full disk.
+const SHARE_MIN: f64 = 1.0 / 16.0;
+/// A disk counts as full when this many full-size tables do not fit.
+const LOW_SPACE_TABLES: u64 = 4;
+/// A memtable below `1 / MEMTABLE_DIVISOR` of the full size is not flushed for its own garbage.
+const MEMTABLE_DIVISOR: u64 = 64;
+
+/// The rule that selects tables for a rewrite. It tolerates no more garbage than there is free space.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tolerance {
+    share_max: f64,
+}
+
+/// The entries of a table or a memtable that are [due](crate::DeadlineState::Due).
+#[derive(Clone, Debug)]
+pub struct DueGarbage {
+    /// The sampled entries.
+    pub spans: Vec<DueSpan>,
+    /// Whether they are enough for a rewrite, once the filter drops them.
+    pub is_worth_removing: bool,
+}
+
+/// A sampled entry that is due, and the keys that it represents.
+#[derive(Clone, Debug)]
+pub struct DueSpan {
+    /// The entry's key.
+    pub key: Bytes,
+    /// The entry's deadline.
+    pub deadline: u64,
+    /// The keys of the samples before and after it.
+    pub bounds: [Bytes; 2],
+}
+
+impl Tolerance {
+    /// Creates the rule for a disk on which compactions may write `room` bytes.
+    pub(crate) fn new(version: &Version, options: &LsmOptions, room: u64) -> Tolerance {
+        let stored: u64 = version.files().map(|(_, it)| it.meta().size).sum();
+        let spare = room.saturating_sub(options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES));
+        Tolerance {
+            share_max: (spare as f64 / stored.max(1) as f64).max(SHARE_MIN),
+        }
+    }
+
+    /// Returns whether rewrites come before other compactions.
+    pub(crate) fn is_urgent(self) -> bool {
+        self.share_max <= SHARE_MIN
+    }
+
+    /// Returns whether the table's entries in these states justify a rewrite.
+    pub(crate) fn is_exceeded(self, file: &TableFile, states: &[State]) -> bool {
+        let usual = if file.samples.is_old() {
+            SHARE_OF_OLD
+        } else {
+            SHARE_OF_NEW
+        };
+        file.samples.share(states) >= usual.min(self.share_max)
+    }
+}
+
+impl Lsm {
+    /// Returns the approximate bytes of tables that hold no live data. Performs no I/O.
+    pub fn garbage_bytes(&self) -> u64 {
+        let state = self.inner.state();
+        state
+            .version
+            .files()
+            .map(|(_, it)| it.bytes_in(&State::DEAD))
+            .sum()
+    }
+
+    /// Like [`Lsm::approximate_contents`], but without the known garbage. `end` must not be empty.
+    pub fn live_in_tables(&self, start: &Bytes, end: &Bytes) -> Contents {
+        let (state, range) = (
+            self.inner.state(),
+            KeyRange::half_open(start.clone(), end.clone()),
+        );
+        let mut live = Contents::default();
+        for file in state.version.runs(&range).flatten() {
+            let bytes =
+                extent::size_inside(file, start, end) as f64 * file.samples.live_share(&range);
+            live.bytes += bytes as u64;
+            live.entries += (bytes * file.meta().entries as f64 / file.meta().size as f64) as u64;
+        }
+        live
+    }
+
+    /// Returns the approximate live contents of `start..end` in memtables, before compression. An empty
+    /// `end` means no upper bound. Performs no I/O.
+    pub fn live_in_memory(&self, start: &[u8], end: &[u8]) -> Contents {
+        let (state, filter) = (
+            self.inner.state(),
+            self.options().compaction_filter.as_deref(),
+        );
+        state
+            .memtables()
+            .map(|it| it.live_between(start, end, filter))
+            .sum()
+    }
+
+    /// Returns the first and last keys of the ranges in which compactions or new garbage have changed
+    /// [`Lsm::live_in_tables`] since the last call. Flushes and ingests are not reported.
+    pub fn take_resized(&self) -> Vec<[Bytes; 2]> {
+        self.inner.survey.take_resized()
+    }
+
+    /// Returns the entries that wait for the compaction filter. Performs no I/O on tables.
+    pub fn due_garbage(&self) -> Vec<DueGarbage> {
+        let (state, options) = (self.inner.state(), self.options());
+        let tolerance = Tolerance::new(&state.version, options, self.spare_bytes());
+        let files = state
+            .version
+            .files()
+            .filter(|(_, it)| it.samples.share(&[State::Due]) > 0.0);
+        let mut due = Vec::from_iter(files.map(|(_, file)| DueGarbage {
+            spans: file.samples.due_spans(&file.meta().range),
+            is_worth_removing:
+                tolerance.is_exceeded(file, &[State::Due, State::Deleted, State::Garbage]),
+        }));
+        if let Some(filter) = &options.compaction_filter
+            && state.active.bytes() >= options.memtable_bytes_max / MEMTABLE_DIVISOR
+        {
+            due.push(state.active.due_garbage(filter.as_ref()));
+        }
+        due
+    }
+
+    /// Returns the free disk space that remains after all memtables are flushed.
+    pub fn spare_bytes(&self) -> u64 {
+        space::spare_bytes(&self.inner, space::available_bytes(&self.inner))
+    }
+}
