@@ -276,12 +276,19 @@ fn execute(
 /// Returns whether a record is an expired value or receipt, or a version below the safe point. `state`
 /// returns the state of the record's region, if it is known.
 pub fn is_obsolete(key: &[u8], value: &[u8], state: impl Fn() -> Option<MachineState>) -> bool {
-    let end = match Kind::of(key) {
-        Some(Kind::Raw | Kind::KeyspaceRaw) => StoredValue::expiry_of(value),
-        Some(Kind::Receipt) => engine::attached_numbers(key).map(|[end, _]| PlacementTime(end)),
-        _ => return is_garbage(key, value, || state().map(|it| it.safe_point)),
-    };
-    end.is_some_and(|end| state().is_some_and(|state| end <= state.time))
+    if matches!(Kind::of(key), Some(Kind::Newest | Kind::Past)) {
+        return is_garbage(key, value, || state().map(|it| it.safe_point));
+    }
+    deadline(key, value).is_some_and(|at| state().is_some_and(|it| it.has_reached(key, at)))
+}
+
+/// Returns the safe point from which a transactional record is obsolete, or the time for any other record.
+pub fn deadline(key: &[u8], value: &[u8]) -> Option<u64> {
+    match Kind::of(key)? {
+        Kind::Raw | Kind::KeyspaceRaw => StoredValue::expiry_of(value).map(|it| it.0),
+        Kind::Receipt => engine::attached_numbers(key).map(|[end, _]| end),
+        _ => percolator::garbage_from(key, value).map(|it| it.0.max(1)),
+    }
 }
 
 /// Advances the region's time to the command's time and returns the result. Called when a decision

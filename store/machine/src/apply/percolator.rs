@@ -104,14 +104,18 @@ pub fn is_garbage(
     let Some(safe_point) = safe_point.filter(|it| *it != Timestamp::ZERO) else {
         return false;
     };
-    let record = Bytes::copy_from_slice(record);
-    match kind {
-        Some(Kind::Newest) => Newest::decode(&record).is_ok_and(|it| it.is_garbage(safe_point)),
-        _ => {
-            let start = engine::user_key_and_start(key).map(|(_, start)| Timestamp(start));
-            let past = Past::decode(&record).ok();
-            past.zip(start)
-                .is_some_and(|(past, start)| past.is_garbage(start, safe_point))
+    garbage_from(key, record).is_some_and(|from| from <= safe_point)
+}
+
+/// Returns the first safe point at which a record is obsolete, if there is one.
+pub(super) fn garbage_from(key: &[u8], record: &[u8]) -> Option<Timestamp> {
+    let record = || Bytes::copy_from_slice(record);
+    match Kind::of(key)? {
+        Kind::Newest => Newest::decode(&record()).ok()?.garbage_from(),
+        Kind::Past => {
+            let (_, start) = engine::user_key_and_start(key)?;
+            Some(Past::decode(&record()).ok()?.garbage_from(Timestamp(start)))
         }
+        _ => None,
     }
 }

@@ -4,6 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_command::journal::Family;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
+use tinykv_keys::engine::Kind;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::ReadError;
 use tinykv_transaction::Timestamp;
@@ -78,6 +79,14 @@ impl MachineState {
         out.put_u8(format);
         numbers[..count].iter().for_each(|it| out.put_u64_le(*it));
         out.freeze()
+    }
+
+    /// Returns whether the record with this engine key and [deadline](super::deadline) is obsolete.
+    pub fn has_reached(self, key: &[u8], deadline: u64) -> bool {
+        match Kind::of(key) {
+            Some(Kind::Newest | Kind::Past) => deadline <= self.safe_point.0,
+            _ => deadline <= self.time.0,
+        }
     }
 
     /// Returns whether raw keys of the region may be locked.

@@ -155,21 +155,31 @@ impl Newest {
     /// Returns whether the record can be collected at `safe_point`. That requires that the key has
     /// no value and that any conflicting transaction is rejected as too old.
     pub fn is_garbage(&self, safe_point: Timestamp) -> bool {
+        self.garbage_from().is_some_and(|from| from <= safe_point)
+    }
+
+    /// Returns the first safe point at which the record can be collected, or `None` if it has a value.
+    pub fn garbage_from(&self) -> Option<Timestamp> {
         let has_value = self
             .version
             .as_ref()
             .is_some_and(|version| version.change != Change::Delete);
-        !has_value && self.last_commit() <= safe_point
+        (!has_value).then(|| self.last_commit())
     }
 }
 
 impl Past {
     /// Returns whether the record can be collected at `safe_point`.
     pub fn is_garbage(&self, start: Timestamp, safe_point: Timestamp) -> bool {
+        self.garbage_from(start) <= safe_point
+    }
+
+    /// Returns the first safe point at which the record can be collected.
+    pub fn garbage_from(&self, start: Timestamp) -> Timestamp {
         match self {
-            Past::RolledBack => start < safe_point,
-            Past::LockOnly { commit } => *commit <= safe_point,
-            Past::Replaced { until, .. } => *until <= safe_point,
+            Past::RolledBack => start.next(),
+            Past::LockOnly { commit } => *commit,
+            Past::Replaced { until, .. } => *until,
         }
     }
 }

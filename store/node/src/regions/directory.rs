@@ -147,6 +147,21 @@ impl Directory {
         contains.then(|| Arc::clone(entry))
     }
 
+    /// Returns the regions that start after the routing key `first` and up to `last`, and the one before them.
+    pub fn between(&self, first: Bytes, last: Option<&[u8]>) -> Vec<Arc<RegionEntry>> {
+        let from = (first, GroupId(u64::MAX));
+        let before = self.by_start.upper_bound(Bound::Included(&from));
+        let later = self
+            .by_start
+            .range(from..)
+            .take_while(|it| last.is_none_or(|last| it.key().0 <= last));
+        before
+            .into_iter()
+            .chain(later)
+            .map(|it| Arc::clone(it.value()))
+            .collect()
+    }
+
     /// Returns all groups, ordered by id.
     pub fn all(&self) -> Vec<Arc<RegionEntry>> {
         let mut all: Vec<_> = self

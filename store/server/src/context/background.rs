@@ -1,10 +1,13 @@
 //! Reads and writes of local regions for the store's own tasks, which serve no client.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation};
+use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::MachineState;
 use tinykv_node::handle::RequestTarget;
@@ -31,6 +34,24 @@ pub(crate) fn published_state(entry: &RegionEntry) -> MachineState {
 pub(crate) fn leads_first_region(platform: &dyn Platform) -> bool {
     let first = platform.directory().find(b"");
     first.is_some_and(|entry| entry.view().leads)
+}
+
+/// Returns the local regions that may have records of one kind between two engine keys.
+pub(crate) fn regions_between(
+    platform: &dyn Platform,
+    kind: Kind,
+    bounds: &[Bytes; 2],
+) -> Vec<Arc<RegionEntry>> {
+    let [first, last] = bounds.each_ref().map(|key| {
+        Some(
+            engine::boundary_before(key)
+                .filter(|_| Kind::of(key) == Some(kind))?
+                .into_bytes(),
+        )
+    });
+    platform
+        .directory()
+        .between(first.unwrap_or_default().into(), last.as_deref())
 }
 
 /// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.

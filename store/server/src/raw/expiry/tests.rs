@@ -147,6 +147,43 @@ fn compaction_keeps_internal_records_and_keys_outside_regions() {
 }
 
 #[test]
+fn the_record_of_a_removed_peer_keeps_no_garbage() {
+    let store = filled();
+    // Region 1 has since absorbed region 2, whose time was 99.
+    let mut state = RegionState::default();
+    state.region.epoch.version = 2;
+    state.machine = MachineState {
+        time: PlacementTime(200),
+        ..MachineState::default()
+    }
+    .encode();
+    store.put(&[(
+        Bytes::copy_from_slice(&space::region_state_key(GroupId(1))),
+        state.encode(),
+    )]);
+    store.lsm.flush().expect("flushed");
+    store.compact();
+    assert_eq!(store.there(&ALL), ["b", "c"]);
+}
+
+#[test]
+fn the_clock_of_the_store_makes_values_due_but_not_droppable() {
+    let store = filled();
+    store.expiry.horizon.write().time = PlacementTime(200);
+    store.compact();
+    let states = [99, 100, 201].map(|at| store.expiry.deadline_state(&key("x"), at));
+    assert_eq!(
+        states,
+        [
+            DeadlineState::Droppable,
+            DeadlineState::Due,
+            DeadlineState::Future
+        ]
+    );
+    assert_eq!(store.there(&ALL), ALL);
+}
+
+#[test]
 fn compaction_drops_history_below_the_safe_point() {
     use tinykv_keys::engine;
     use tinykv_transaction::Timestamp;
