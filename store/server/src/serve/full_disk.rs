@@ -4,12 +4,16 @@
 //! reserve. The bytes of a unit's effects or of a lock's intent do not show whether they add data,
 //! because a pop rewrites pages too. Units are therefore refused while they are evaluated, and a
 //! transaction's coordinator informs its participants.
+//!
+//! A transactional delete copies an inline value into the key's history, and only a later rewrite frees
+//! the original. Such deletes wait whenever they would take the space that flushes need.
 
 use std::time::Duration;
 
 use tinykv_command::locking::{Intent, Locking};
 use tinykv_command::steps::{Change, StepList};
 use tinykv_command::{Operation, Percolator, Shorthand, Swap};
+use tinykv_lsm::Lsm;
 use tinykv_replica::StoreId;
 use tinykv_transaction::command::Action;
 
@@ -19,7 +23,30 @@ use super::routing::{RegionError, Target};
 /// Suggested retry delay while a store with a full disk transfers its leaderships.
 const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// Suggested retry delay while compactions free the space of earlier deletes.
+const RECLAIM_RETRY_DELAY: Duration = Duration::from_millis(500);
+
 impl Calls {
+    /// Refuses an operation for which a nearly full disk has no room.
+    pub(super) fn check_on_full_disk(
+        &self,
+        target: &Target,
+        operation: &Operation,
+    ) -> Result<(), RegionError> {
+        if adds_data(operation) {
+            return Err(self.no_space(target));
+        }
+        let copies = matches!(operation, Operation::Percolator(Percolator::Prewrite(it))
+    if it.mutations.iter().any(|it| it.action == Action::Delete));
+        if copies && !has_room_for_copies(self.shared.platform.lsm()) {
+            return Err(RegionError::Busy {
+                reason: "the disk is full, and earlier deletes have not freed their space yet",
+                wait: RECLAIM_RETRY_DELAY,
+            });
+        }
+        Ok(())
+    }
+
     /// Returns the error for a write that adds data to a full disk.
     pub(crate) fn no_space(&self, target: &Target) -> RegionError {
         let view = match self.check_local_leader(target) {
@@ -47,6 +74,11 @@ impl Calls {
             Ok(())
         }
     }
+}
+
+/// Returns whether a removal may write more than it frees for a while.
+pub(crate) fn has_room_for_copies(lsm: &Lsm) -> bool {
+    lsm.spare_bytes() >= lsm.options().table_bytes_max / 2
 }
 
 /// Returns whether an operation is known to add data.

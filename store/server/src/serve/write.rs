@@ -16,7 +16,6 @@ use tinykv_process::memory::Reservation;
 use tinykv_raft::Term;
 use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
-use super::full_disk::adds_data;
 use super::metrics::Kind;
 use super::read::node_target;
 use super::routing::Target;
@@ -95,8 +94,8 @@ impl Calls {
             Box::pin(self.await_pause(operation)).await;
         }
         let entry = self.check_local_leader(target)?;
-        if self.shared.platform.disk_is_low() && adds_data(operation) {
-            return Err(self.no_space(target).into());
+        if self.shared.platform.disk_is_low() {
+            self.check_on_full_disk(target, operation)?;
         }
         let keys = load::keys_written(operation);
         let spans = if entry.traffic().is_watched() {
