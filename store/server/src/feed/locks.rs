@@ -18,7 +18,7 @@ use super::upkeep::interval;
 use crate::context::StoreContext;
 use crate::context::background::published_state;
 use crate::mvcc::errors::lock_info;
-use crate::mvcc::gc::resolve_lock;
+use crate::mvcc::gc::{by_transaction, resolve_locks};
 
 /// Maximum number of locks of one region that are resolved concurrently.
 const LOCKS_AT_ONCE: usize = 64;
@@ -80,10 +80,10 @@ async fn sweep(context: &StoreContext, mut span: Span) -> Option<()> {
         let Some(last) = expired.last() else { break };
         span.start = [&last.key[..], &[0]].concat().into();
         let now = platform.timestamp().await.ok()?;
-        let resolutions = expired.into_iter().map(|lock| async move {
+        let resolutions = by_transaction(expired).map(|locks| async move {
             (
-                lock.lock_version,
-                resolve_lock(platform.as_ref(), lock, now).await,
+                locks[0].lock_version,
+                resolve_locks(platform.as_ref(), locks, now).await,
             )
         });
         for (start, resolved) in futures::future::join_all(resolutions).await {

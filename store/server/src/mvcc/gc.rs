@@ -13,6 +13,7 @@
 //! 3. Compactions drop those records. Long values are stored separately and are removed by a
 //!    command.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,6 +45,8 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 /// Collects garbage periodically until the store stops.
 pub(crate) async fn run(context: StoreContext) {
     let platform = context.platform.as_ref();
+    // The regions that are collected, each with the safe point and its applied index at that time.
+    let mut collected = BTreeSet::new();
     while !context.stop.is_requested() {
         tokio::select! {
             biased;
@@ -60,8 +63,16 @@ pub(crate) async fn run(context: StoreContext) {
             }
         }
         if cleared > Timestamp::ZERO {
+            let before = std::mem::take(&mut collected);
             for entry in platform.directory().all() {
-                collect(&context, &entry, cleared).await;
+                let mark = (
+                    entry.group(),
+                    cleared,
+                    platform.engine().applied(entry.group()),
+                );
+                if before.contains(&mark) || collect(&context, &entry, cleared).await.is_some() {
+                    collected.insert(mark);
+                }
             }
         }
     }
@@ -84,8 +95,8 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
         if found.error.is_some() {
             return None;
         }
-        for lock in found.locks {
-            resolve_lock(platform, lock, Timestamp::MAX).await?;
+        for locks in by_transaction(found.locks) {
+            resolve_locks(platform, locks, Timestamp::MAX).await?;
         }
         // Resume at the key that the region returns, because placement may not yet know of a split.
         if found.resume_key.is_empty() {
@@ -95,13 +106,27 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
     }
 }
 
-/// Resolves a lock, and rolls its transaction back if that has expired at `now`. Returns `None` if the lock
-/// may remain.
-pub(crate) async fn resolve_lock(
+/// Groups the locks that one command can resolve.
+pub(crate) fn by_transaction(locks: Vec<pb::LockInfo>) -> impl Iterator<Item = Vec<pb::LockInfo>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for lock in locks {
+        let is_reserved = lock.lock_type() == pb::Op::PessimisticLock;
+        groups
+            .entry((lock.lock_version, lock.primary_lock.clone(), is_reserved))
+            .or_default()
+            .push(lock);
+    }
+    groups.into_values()
+}
+
+/// Resolves a [group](by_transaction) of locks in one region, and rolls their transaction back if that has
+/// expired at `now`. Returns `None` if a lock may remain.
+pub(crate) async fn resolve_locks(
     platform: &dyn Platform,
-    lock: pb::LockInfo,
+    locks: Vec<pb::LockInfo>,
     now: Timestamp,
 ) -> Option<()> {
+    let lock = locks.first()?;
     let is_reserved = lock.lock_type() == pb::Op::PessimisticLock;
     let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
         primary_key: lock.primary_lock.clone(),
@@ -116,12 +141,12 @@ pub(crate) async fn resolve_lock(
     else {
         return None;
     };
-    let (key, start_version) = (lock.key, lock.lock_version);
-    let keys = vec![key.clone()];
+    let (key, start_version) = (lock.key.clone(), lock.lock_version);
+    let keys = locks.iter().map(|it| it.key.clone()).collect();
     let call = match is_reserved {
         true => RegionCall::PessimisticRollback(pb::PessimisticRollbackRequest {
             start_version,
-            for_update_ts: lock.lock_for_update_ts,
+            for_update_ts: locks.iter().map(|it| it.lock_for_update_ts).max()?,
             keys,
             ..pb::PessimisticRollbackRequest::default()
         }),
@@ -150,39 +175,30 @@ async fn call_leader(
     platform.call_leader(key.clone(), call, deadline).await
 }
 
-/// Collects the garbage older than `cleared` in a region, if this store leads it.
-async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp) {
-    let view = entry.view();
-    let Some(state) = view.state.as_ref().filter(|_| view.leads) else {
-        return;
-    };
-    let region = &state.region;
-    if read_region(context, Task::VersionCollection, region, has_versions).await != Some(true) {
-        return;
+/// Collects the garbage older than `cleared` in a region. Returns `None` if this store does not lead it,
+/// or if a step fails.
+async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp) -> Option<()> {
+    let (view, task) = (entry.view(), Task::VersionCollection);
+    let region = &view.state.as_ref().filter(|_| view.leads)?.region;
+    if !read_region(context, task, region, has_versions).await? {
+        return Some(());
     }
-    let safe_point = published_state(entry).safe_point;
-    let raise = Operation::RaiseSafePoint(cleared);
-    if safe_point < cleared && !propose(context, Task::VersionCollection, region, raise).await {
-        return;
-    }
-    let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
-    while let Some(gone) = read_region(context, Task::VersionCollection, region, replaced).await {
-        let is_last = gone.len() < BODIES_AT_ONCE;
-        let is_done = if gone.is_empty() {
-            true
-        } else {
-            propose(
-                context,
-                Task::VersionCollection,
-                region,
-                Operation::DropBodies(gone),
-            )
+    if published_state(entry).safe_point < cleared {
+        propose(context, task, region, Operation::RaiseSafePoint(cleared))
             .await
+            .then_some(())?;
+    }
+    let mut from = Bytes::new();
+    loop {
+        let find = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, &from, cleared);
+        let gone = read_region(context, task, region, find).await?;
+        let Some(last) = gone.last() else {
+            return Some(());
         };
-        // A refused command is retried in the next round.
-        if is_last || !is_done {
-            return;
-        }
+        from = [&last[..], &[0]].concat().into();
+        propose(context, task, region, Operation::DropBodies(gone))
+            .await
+            .then_some(())?;
     }
 }
 
@@ -200,10 +216,15 @@ fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
 }
 
 /// Returns the keys of the records that mark a region's long values as obsolete at `cleared`.
-fn replaced_bodies(lsm: &Lsm, region: &Region, cleared: Timestamp) -> Result<Vec<Bytes>, LsmError> {
+fn replaced_bodies(
+    lsm: &Lsm,
+    region: &Region,
+    from: &[u8],
+    cleared: Timestamp,
+) -> Result<Vec<Bytes>, LsmError> {
     let mut found = Vec::new();
     if let Some(range) = engine::region_range(Kind::Gone, &space::bounds(region)) {
-        let mut iter = lsm.snapshot().iter(&range.start, &range.end)?;
+        let mut iter = lsm.snapshot().iter(from.max(&range.start), &range.end)?;
         while found.len() < BODIES_AT_ONCE && iter.next()? {
             if Gone::decode(&iter.value()).is_ok_and(|gone| gone.until <= cleared) {
                 found.push(Bytes::copy_from_slice(iter.key()));

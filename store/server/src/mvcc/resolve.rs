@@ -1,7 +1,8 @@
 //! Resolves transactions whose clients have crashed.
 //!
 //! A client that finds a lock checks the transaction's status at its primary key, and resolves the
-//! lock accordingly. The store handles three cases itself:
+//! lock accordingly. With an expired lock, the store resolves a batch of the transaction's other locks
+//! in the region. It handles three cases itself:
 //!
 //! * An asynchronous commit is decided by all its locks together, not by its primary. Once it has
 //!   expired, the store that has the primary checks the other locks, wherever they are, and
@@ -29,7 +30,7 @@ use tinykv_transaction::record::{Intent, Lock};
 use tinykv_transaction::{Command, Timestamp};
 
 use super::MvccService;
-use super::commands::Outcome;
+use super::commands::{KEYS_MAX, Outcome};
 use super::errors::to_key_error;
 use crate::context::platform::{RegionAnswer, RegionCall};
 use crate::serve::ServeError;
@@ -129,6 +130,14 @@ impl MvccService {
             _ => {}
         }
         Ok(outcome)
+    }
+
+    /// Returns the primary key of these locks if they have expired, and their transaction has further ones.
+    fn primary_of_abandoned(&self, locks: &[(Bytes, Lock)]) -> Option<Bytes> {
+        let (_, lock) = locks.first()?;
+        let now = Timestamp::new(self.shared.clock.at(self.shared.platform.now()).0, 0);
+        let has_more = lock.size == 0 || lock.size > locks.len() as u64;
+        (has_more && lock.is_expired(now)).then(|| lock.primary.clone())
     }
 
     /// Derives the verdict on an asynchronous commit from all its secondary keys.
@@ -319,6 +328,18 @@ impl Call for pb::ResolveLockRequest {
         } else {
             let mut locks = calls.locks_on(&to, self.keys).await?;
             locks.retain(|(_, lock)| is_theirs(lock));
+            // Only the locks of this primary key share its verdict.
+            if let Some(primary) = calls.primary_of_abandoned(&locks) {
+                let is_sibling = move |lock: &Lock| is_theirs(lock) && lock.primary == primary;
+                locks.extend(
+                    calls
+                        .locks(&to, KeyRange::ALL, KEYS_MAX, is_sibling)
+                        .await?
+                        .0,
+                );
+                locks.sort_by(|one, other| one.0.cmp(&other.0));
+                locks.dedup_by(|one, other| one.0 == other.0);
+            }
             locks
         };
         let mut verified = BTreeMap::new();
