@@ -25,7 +25,7 @@ async fn engine_metrics_are_exported() {
         let regions = tinykv_keys::bootstrap_regions().len();
         let whole = ["--region-split-size=0", "--region-split-flow=0"];
         let running = setting.start_with(dir.path(), regions, &whole).await;
-        // Write more than fits in memory, so that some of it is flushed and its size is reported.
+        // Write more than fits in memory, so that some of it is flushed.
         for number in 0..10 {
             let request = pb::RawPutRequest {
                 context: running.context(b"k"),
@@ -37,13 +37,10 @@ async fn engine_metrics_are_exported() {
             let answer = answer.expect("answered").into_inner();
             assert_eq!(answer, pb::RawPutResponse::default());
         }
-        let sized = |led: &tinykv_proto::pdpb::RegionHeartbeatRequest| {
-            led.approximate_size > 0 && led.approximate_keys > 0
-        };
-        setting
-            .placement
-            .wait(|known| known.led.values().any(sized))
-            .await;
+        let mut polls = tokio::time::interval(std::time::Duration::from_millis(50));
+        while figures(&running.page("/metrics").await)["tinykv_engine_flushes_total"] < 1.0 {
+            polls.tick().await;
+        }
         for round in 0..2 {
             assert!(
                 running

@@ -20,7 +20,6 @@ use super::schedule::ActivityLevel;
 use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
 use crate::regions::RegionsContext;
-use crate::regions::splitting::sizes::measure;
 use crate::regions::splitting::{SplitPoints, SplitReason};
 
 /// Maximum number of queued heartbeats. Further ones are sent later.
@@ -159,6 +158,7 @@ impl Reporter {
         let Some(status) = status.filter(|status| status.raft.role == Role::Leader) else {
             self.last_order_at.remove(&group);
             self.reported.remove(&group);
+            self.context.sizes.forget(group);
             return SendOutcome::NotLedHere;
         };
         let Some(mut heartbeat) = self.heartbeat(&status) else {
@@ -183,15 +183,14 @@ impl Reporter {
 
     fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
         let region = &status.state.as_ref()?.region;
-        let known = self.context.sizes.get_current(region);
-        let contents = known.unwrap_or_else(|| measure(self.context.platform.lsm(), region));
+        let contents = self
+            .context
+            .sizes
+            .contents(self.context.platform.lsm(), region);
         let mut heartbeat = heartbeat(status, region, self.context.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
         heartbeat.set_split_refusal(self.context.splitter.take_refusal(region.id));
-        let lsm = self.context.platform.lsm();
-        let ranges = tinykv_machine::space::sized_ranges(region).into_iter();
-        let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
-        heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
+        heartbeat.approximate_keys = contents.entries;
         Some(heartbeat)
     }
 

@@ -1,21 +1,25 @@
-//! Detects and splits regions that have grown too large.
+//! Measures the regions that this store leads, and splits those that have grown too large.
 //!
-//! A region's size on disk grows when its data is flushed, and only its leader's store splits it.
-//! Only regions led here are therefore measured, and only when their flushed index or their range
-//! has changed since the last measurement. Compaction only shrinks a region, which need not be
-//! noticed promptly.
+//! A region's live data in tables is measured again only after a flush of its writes, after a compaction
+//! or new garbage in its range, or when its heartbeat finds no current measurement. Its size also includes
+//! memtables. Those are not compressed yet, so only tables cause a split.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tinykv_keys::engine::Kind;
 use tinykv_lsm::{Contents, Lsm, OriginId};
 use tinykv_machine::space;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_raft::GroupId;
-use tinykv_replica::{Region, RegionEpoch, RegionState};
+use tinykv_replica::{Region, RegionEpoch};
 
 use super::{SplitError, SplitPoints, SplitReason};
+use crate::context::background::regions_between;
+use crate::context::platform::Platform;
 use crate::regions::RegionsContext;
 
 /// Interval between scans for regions that have grown.
@@ -25,10 +29,15 @@ const SPLITS_MAX: usize = 4;
 /// Multiple of the split size from which a region is split even if Redis units cross its middle.
 const CROSSED_FACTOR_MAX: u64 = 4;
 
-/// The approximate on-disk contents of the regions led here, as last measured.
+/// Maximum number of regions that one scan measures for compactions and garbage.
+const RESIZED_MAX: usize = 256;
+
+/// The live contents in tables of the regions led here, as last measured.
 #[derive(Debug, Default)]
 pub struct Sizes {
     known: Mutex<BTreeMap<GroupId, Measurement>>,
+    /// The regions that the next scan must measure.
+    wanted: Mutex<BTreeSet<GroupId>>,
 }
 
 /// A region's last measurement, with its flushed index and version at that time.
@@ -40,118 +49,119 @@ struct Measurement {
 }
 
 impl Sizes {
-    /// Returns a region's contents, if it was measured since its range last changed.
-    pub fn get_current(&self, region: &Region) -> Option<Contents> {
-        let known = self.known.lock();
-        let looked = known.get(&region.id)?;
-        (looked.version == region.epoch.version).then_some(looked.contents)
+    /// Returns a region's live contents, including memtables. May read index blocks.
+    pub(crate) fn contents(&self, lsm: &Lsm, region: &Region) -> Contents {
+        let origin = OriginId(region.id.0);
+        let flushed = lsm.flushed_of(origin);
+        let unflushed = (lsm.applied(origin) > flushed).then(|| space::sized_ranges(region));
+        let in_memory = unflushed
+            .iter()
+            .flatten()
+            .map(|it| lsm.live_in_memory(&it.start, &it.end))
+            .sum();
+        let known = self.known.lock().get(&region.id).copied();
+        let current = known.filter(|it| {
+            (it.flushed, it.version) == (lsm.flushed_of(origin), region.epoch.version)
+        });
+        let in_tables = current.unwrap_or_else(|| {
+            self.wanted.lock().insert(region.id);
+            Measurement::take(lsm, region)
+        });
+        [in_memory, in_tables.contents].into_iter().sum()
     }
 
-    /// Returns the regions in `led` that need measuring, and drops the measurements of regions no
-    /// longer led.
-    fn outdated(
-        &self,
-        led: Vec<Arc<RegionState>>,
-        flushed: impl Fn(OriginId) -> u64,
-    ) -> Vec<(Arc<RegionState>, u64)> {
-        let mut known = self.known.lock();
-        let before = std::mem::take(&mut *known);
-        let mut outdated = Vec::new();
-        for state in led {
-            let region = &state.region;
-            let flushed = flushed(OriginId(region.id.0));
-            match before.get(&region.id) {
-                Some(looked)
-                    if looked.flushed == flushed && looked.version == region.epoch.version =>
-                {
-                    known.insert(region.id, *looked);
-                }
-                _ => outdated.push((state, flushed)),
-            }
-        }
-        outdated
-    }
-
-    fn record(&self, region: &Region, flushed: u64, contents: Contents) {
-        let looked = Measurement {
-            flushed,
-            version: region.epoch.version,
-            contents,
-        };
-        self.known.lock().insert(region.id, looked);
-    }
-
-    /// Drops a region's measurement, so that it is measured again.
-    fn forget(&self, group: GroupId) {
+    /// Drops the measurement of a region that is no longer led here.
+    pub(crate) fn forget(&self, group: GroupId) {
         self.known.lock().remove(&group);
     }
 }
 
-/// Estimates a region's contents in the tables. May read index blocks.
-pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
-    let mut sum = Contents::default();
-    for range in space::sized_ranges(region) {
-        let contents = lsm.approximate_contents(&range.start, &range.end);
-        sum.bytes += contents.bytes;
-        sum.entries += contents.entries;
+impl Measurement {
+    fn take(lsm: &Lsm, region: &Region) -> Measurement {
+        Measurement {
+            flushed: lsm.flushed_of(OriginId(region.id.0)),
+            version: region.epoch.version,
+            contents: space::sized_ranges(region)
+                .iter()
+                .map(|it| lsm.live_in_tables(&it.start, &it.end))
+                .sum(),
+        }
     }
-    sum
 }
 
 /// Splits regions of at least `split_size` bytes until the store stops. If `split_size` is 0, only
 /// measures them.
 pub async fn run(context: RegionsContext, split_size: u64) {
+    let platform = context.platform.as_ref();
+    let (mut flushes, mut resized, mut backlog) =
+        (FlushedIndexes::default(), BTreeSet::new(), Vec::new());
     while !context.stop.is_requested() {
-        check_sizes(&context, split_size).await;
+        resized.extend(resized_regions(platform).iter().map(|it| it.group()));
+        if backlog.is_empty() {
+            backlog.extend(std::mem::take(&mut resized));
+        }
+        let mut outdated = std::mem::take(&mut *context.sizes.wanted.lock());
+        outdated.extend(flushes.take_advanced(platform.lsm()).into_keys());
+        outdated.extend(backlog.drain(backlog.len().saturating_sub(RESIZED_MAX)..));
+        check_sizes(&context, outdated, split_size).await;
         tokio::select! {
-            biased;
-            () = context.stop.requested() => return,
-            () = context.platform.sleep(CHECK_INTERVAL) => {}
+        biased;
+        () = context.stop.requested() => return,
+        () = platform.sleep(CHECK_INTERVAL) => {}
         }
     }
 }
 
-async fn check_sizes(context: &RegionsContext, split_size: u64) {
-    let platform = context.platform.as_ref();
-    let led = platform.directory().all().into_iter().filter_map(|entry| {
-        let view = entry.view();
+/// Returns the regions that compactions or garbage may have changed since the last call.
+fn resized_regions(platform: &dyn Platform) -> Vec<Arc<RegionEntry>> {
+    let mut regions = Vec::new();
+    for bounds in platform.lsm().take_resized() {
+        if bounds[0].first() != bounds[1].first() {
+            return platform.directory().all();
+        }
+        if let Some(kind) = Kind::of(&bounds[0]).filter(|it| *it != Kind::Meta) {
+            regions.extend(regions_between(platform, kind, &bounds));
+        }
+    }
+    regions
+}
+
+async fn check_sizes(context: &RegionsContext, outdated: BTreeSet<GroupId>, split_size: u64) {
+    let (platform, sizes) = (context.platform.as_ref(), &context.sizes);
+    let state_if_led = |group| {
+        let view = platform.directory().group(group)?.view();
         view.state.clone().filter(|_| view.leads)
-    });
-    let outdated = context
-        .sizes
-        .outdated(led.collect(), |origin| platform.lsm().flushed_of(origin));
-    if outdated.is_empty() {
+    };
+    let led = Vec::from_iter(outdated.into_iter().filter_map(state_if_led));
+    if led.is_empty() {
         return;
     }
     let lsm = platform.lsm().clone();
-    let measured = platform.on_pool(move || {
-        let measured = outdated.into_iter().map(|(state, flushed)| {
-            let contents = measure(&lsm, &state.region);
-            (state, flushed, contents)
-        });
-        measured.collect::<Vec<_>>()
-    });
-    let Ok(measured) = measured.await else {
-        return;
+    let measure = move || {
+        Vec::from_iter(
+            led.into_iter()
+                .map(|it| (Measurement::take(&lsm, &it.region), it)),
+        )
     };
     let mut begun = 0;
-    for (state, flushed, contents) in measured {
-        let region = &state.region;
-        let bytes = contents.bytes;
-        let is_large = split_size > 0 && bytes >= split_size;
-        if is_large && begun == SPLITS_MAX {
-            // Leave the measurement unrecorded, so that the next scan retries the region.
+    for (measurement, state) in platform.on_pool(measure).await.unwrap_or_default() {
+        let (region, bytes) = (&state.region, measurement.contents.bytes);
+        if state_if_led(region.id).is_none() {
             continue;
         }
-        context.sizes.record(region, flushed, contents);
-        if is_large {
-            begun += 1;
-            let places = if bytes / split_size < CROSSED_FACTOR_MAX {
-                SplitPoints::UncrossedMiddle
-            } else {
-                SplitPoints::Middle
-            };
-            start_split(context, region.id, region.epoch, places, bytes);
+        sizes.known.lock().insert(region.id, measurement);
+        match bytes.checked_div(split_size) {
+            None | Some(0) => {}
+            Some(_) if begun == SPLITS_MAX => drop(sizes.wanted.lock().insert(region.id)),
+            Some(factor) => {
+                begun += 1;
+                let places = if factor < CROSSED_FACTOR_MAX {
+                    SplitPoints::UncrossedMiddle
+                } else {
+                    SplitPoints::Middle
+                };
+                start_split(context, region.id, region.epoch, places, bytes);
+            }
         }
     }
 }
@@ -169,13 +179,13 @@ fn start_split(
         let split = splitter.split(group, Some(epoch), places, SplitReason::Size);
         match split.await {
             Ok(_) => {}
-            // Keep the measurement, so that the next attempt waits for more data.
+            // The next attempt waits for more data.
             Err(problem @ (SplitError::NoMiddle | SplitError::Crossed)) => {
                 splitter.log_failure(group, &problem)
             }
             Err(problem) => {
                 splitter.log_failure(group, &problem);
-                sizes.forget(group);
+                sizes.wanted.lock().insert(group);
             }
         }
     };
@@ -184,54 +194,44 @@ fn start_split(
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use tinykv_env::SimEnv;
+    use tinykv_lsm::{LsmOptions, WriteBatch};
+
     use super::*;
-
-    fn region(id: u64, version: u64) -> Arc<RegionState> {
-        let mut state = RegionState::default();
-        state.region.id = GroupId(id);
-        state.region.epoch.version = version;
-        Arc::new(state)
-    }
-
-    fn holding(bytes: u64) -> Contents {
-        Contents { bytes, entries: 1 }
-    }
-
-    fn outdated(sizes: &Sizes, led: &[Arc<RegionState>], flushed: &[(u64, u64)]) -> Vec<u64> {
-        let flushed = |origin: OriginId| {
-            let mut known = flushed.iter().filter(|(id, _)| *id == origin.0);
-            known.next().map_or(0, |(_, index)| *index)
-        };
-        let outdated = sizes.outdated(led.to_vec(), flushed);
-        outdated
-            .into_iter()
-            .map(|(state, _)| state.region.id.0)
-            .collect()
-    }
 
     #[test]
     fn only_changed_regions_are_measured_again() {
-        let sizes = Sizes::default();
-        let both = [region(1, 1), region(2, 1)];
-        assert_eq!(outdated(&sizes, &both, &[]), [1, 2], "new here");
-        sizes.record(&both[0].region, 0, holding(10));
-        sizes.record(&both[1].region, 5, holding(20));
-        assert_eq!(outdated(&sizes, &both, &[(2, 5)]), [0; 0]);
-        assert_eq!(sizes.get_current(&both[1].region), Some(holding(20)));
-        assert_eq!(outdated(&sizes, &both, &[(2, 6)]), [2], "flushed");
-        sizes.record(&both[1].region, 6, holding(30));
-        let split = [region(1, 2), region(2, 1)];
-        assert_eq!(
-            sizes.get_current(&split[0].region),
-            None,
-            "of another range"
-        );
-        assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [1], "split");
-        sizes.record(&split[0].region, 0, holding(5));
-        assert_eq!(outdated(&sizes, &split[..1], &[(2, 6)]), [0; 0]);
-        assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [2], "led here again");
-        sizes.record(&split[1].region, 6, holding(30));
-        sizes.forget(GroupId(2));
-        assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [2], "asked for");
+        let lsm = Lsm::open(
+            SimEnv::new(1).shared(),
+            Path::new("tree"),
+            LsmOptions::default(),
+        )
+        .expect("open");
+        let (sizes, mut region) = (Sizes::default(), Region::default());
+        // Returns the number of keys, and whether the tables were measured.
+        let report = |region: &Region| {
+            let keys = sizes.contents(&lsm, region).entries;
+            sizes
+                .known
+                .lock()
+                .insert(region.id, Measurement::take(&lsm, region));
+            (keys, sizes.wanted.lock().remove(&region.id))
+        };
+        assert_eq!(report(&region), (0, true), "new here");
+        lsm.write(
+            WriteBatch::new()
+                .put("rkey", "value")
+                .applied(OriginId(region.id.0), 1),
+        )
+        .expect("write");
+        assert_eq!(report(&region), (1, false), "in a memtable");
+        lsm.flush().expect("flush");
+        assert_eq!([report(&region), report(&region)], [(1, true), (1, false)]);
+        region.epoch.version += 1;
+        assert_eq!(report(&region), (1, true), "split");
+        sizes.forget(region.id);
+        assert_eq!(report(&region), (1, true), "led here again");
     }
 }
