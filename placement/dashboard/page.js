@@ -92,7 +92,7 @@ function showDisks({ stores, can_forecast }) {
     const size = store.disk_bytes || store.capacity_bytes;
     meter.style.setProperty("--used", `${Math.round(100 - (100 * store.free_bytes) / size) || 0}%`);
     const state = tag("span", `state ${{ up: "good", offline: "warn" }[store.state] ?? "bad"}`, store.state);
-    const held = `${bytes(store.free_bytes)} of ${bytes(size)} free · holds ${bytes(store.used_bytes)} in ${count(store.regions, "region")} · leads ${number(store.leaders)}`;
+    const held = `${bytes(store.free_bytes)} of ${bytes(size)} free · holds ${bytes(Math.max(0, store.used_bytes - store.garbage_bytes))} in ${count(store.regions, "region")} · leads ${number(store.leaders)} · ${bytes(store.garbage_bytes)} garbage · ${bytes(store.log_bytes)} log`;
     const name = [tag("b", "", `Store ${store.id} `), tag("span", "quiet", store.address)];
     return tag("li", "", bar(name, state), meter, tag("p", "quiet", held));
   }));

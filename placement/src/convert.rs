@@ -23,8 +23,8 @@ use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 use crate::schedule::{Change, Order};
 use crate::state::{StoreLifecycle, StoreRecord};
 use crate::view::{
-    Amount, RegionReport, RegionStats, RegionView, SplitThresholds, StoreState, StoreStats,
-    TrafficSample, UnreachableReport,
+    Amount, RegionReport, RegionStats, RegionView, SpaceStats, SplitThresholds, StoreState,
+    StoreStats, TrafficSample, UnreachableReport,
 };
 
 pub use feeds::feed_settings_to_proto;
@@ -174,6 +174,11 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         capacity_bytes: stats.capacity,
         available_bytes: stats.available,
         used_bytes: stats.used_size,
+        space: heartbeat.space.map(|it| SpaceStats {
+            garbage_bytes: it.garbage_bytes,
+            log_bytes: it.log_bytes,
+            reserve_bytes: it.reserve_bytes,
+        }),
         regions: stats.region_count,
         is_busy: stats.is_busy,
         is_out_of_space: heartbeat.is_out_of_space,
@@ -219,6 +224,14 @@ fn unreachable_from_proto(told: &[pdpb::UnreachableStore]) -> Vec<UnreachableRep
 
 /// Maximum stored length of an address or a reason, in characters.
 const TEXT_MAX: usize = 300;
+
+pub(crate) fn space_to_proto(it: SpaceStats) -> pdpb::SpaceStats {
+    pdpb::SpaceStats {
+        garbage_bytes: it.garbage_bytes,
+        log_bytes: it.log_bytes,
+        reserve_bytes: it.reserve_bytes,
+    }
+}
 
 pub(crate) fn stats_to_proto(id: StoreId, stats: &StoreStats) -> pdpb::StoreStats {
     pdpb::StoreStats {

@@ -32,7 +32,9 @@ pub use integrity::{IntegrityStats, PassStats};
 pub use reachability::{Reachability, UnreachableReport};
 pub use region_table::RegionTable;
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
-pub use stores::{FeedStats, NetworkStats, SplitThresholds, StoreState, StoreStats, StoreView};
+pub use stores::{
+    FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats, StoreView,
+};
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.

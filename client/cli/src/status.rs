@@ -92,7 +92,11 @@ pub(crate) struct Store {
     pub(crate) slow_score: u64,
     /// Maximum number of concurrent peer additions.
     pub(crate) additions_max: u32,
+    /// The sum of the next two fields.
     pub(crate) used_bytes: u64,
+    pub(crate) live_bytes: u64,
+    pub(crate) garbage_bytes: u64,
+    pub(crate) log_bytes: u64,
     pub(crate) available_bytes: u64,
     pub(crate) capacity_bytes: u64,
     /// Projected time until the disk is full at the recent rate, if within 30 days.
@@ -377,6 +381,7 @@ fn member_from_proto(member: &pdpb::Member, leader: u64) -> Member {
 
 fn store_from_proto(status: &StoreStatus) -> Store {
     let store = status.store.clone().unwrap_or_default();
+    let space = status.space.unwrap_or_default();
     Store {
         id: store.id,
         address: store.address,
@@ -388,6 +393,9 @@ fn store_from_proto(status: &StoreStatus) -> Store {
         slow_score: status.slow_score,
         additions_max: status.additions_max,
         used_bytes: status.used_bytes,
+        live_bytes: status.used_bytes.saturating_sub(space.garbage_bytes),
+        garbage_bytes: space.garbage_bytes,
+        log_bytes: space.log_bytes,
         available_bytes: status.available_bytes,
         capacity_bytes: status.capacity_bytes,
         full_in_ms: status.full_in_ms,

@@ -45,6 +45,7 @@ async fn fetch_regions(
             with_regions: true,
             start_key: start_key.clone(),
             limit: 0,
+            with_losses: false,
         };
         let page = match other.clone() {
             Some(channel) => {

@@ -195,6 +195,8 @@ fn store_to_json(status: &StoreStatus) -> Value {
         "id": store.id, "address": store.address, "state": status.state, "regions": status.regions,
         "leaders": status.leaders, "free_bytes": status.available_bytes, "capacity_bytes": status.capacity_bytes,
         "disk_bytes": status.disk_bytes, "used_bytes": status.used_bytes,
+        "garbage_bytes": status.space.map_or(0, |it| it.garbage_bytes),
+        "log_bytes": status.space.map_or(0, |it| it.log_bytes),
         "full_in_ms": status.full_in_ms, "is_full": status.is_out_of_space,
     })
 }

@@ -14,7 +14,7 @@ use super::operators::list_running;
 use super::{Service, lag_bytes, respond, to_millis, zones};
 use crate::convert::{
     down_to_proto, feed_stats_to_proto, integrity_to_proto, network_to_proto, pending_to_proto,
-    region_to_proto, store_to_proto,
+    region_to_proto, space_to_proto, store_to_proto,
 };
 use crate::monitor::Monitor;
 use crate::readiness::VersionReadiness;
@@ -80,6 +80,7 @@ impl placement::placement_server::Placement for Service {
             } else {
                 0
             },
+            collection_delays: Vec::new(),
             zones: zones(view, state.settings()),
             rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),
@@ -334,6 +335,10 @@ fn list_stores(
                 damaged_region_ids: damaged().map(|it| it.region.id.0).collect(),
                 irreparable_region_ids: irreparable.map(|it| it.region.id.0).collect(),
                 task_failure: store.stats.task_failure.clone(),
+                space: store.stats.space.map(space_to_proto),
+                drain_obstacle: String::new(),
+                loss_obstacle: String::new(),
+                starved_us: None,
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.addition_limit.additions_max(settings),

@@ -77,6 +77,8 @@ pub struct StoreStats {
     pub available_bytes: u64,
     /// The size of the store's data in bytes.
     pub used_bytes: u64,
+    /// The parts of its disk use. Older releases report none.
+    pub space: Option<SpaceStats>,
     /// The number of its replicas.
     pub regions: u32,
     /// Whether the store currently cannot take more work.
@@ -118,6 +120,17 @@ impl StoreStats {
     pub fn cannot_write(&self) -> bool {
         self.is_out_of_space || self.stalled_ms.is_some()
     }
+}
+
+/// The parts of a store's disk use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceStats {
+    /// The part of the used bytes that is deleted, replaced or expired.
+    pub garbage_bytes: u64,
+    /// The size of the log's files.
+    pub log_bytes: u64,
+    /// The free bytes below which the store refuses writes.
+    pub reserve_bytes: u64,
 }
 
 /// A store's view of the network.

@@ -779,6 +779,25 @@ pub struct StoreHeartbeatRequest {
     /// This process has not received `registrations` yet. The saved ones may be older than `state_revision`.
     #[prost(bool, tag = "1032")]
     pub wants_registrations: bool,
+    /// The parts of the store's disk use. Older releases send none.
+    #[prost(message, optional, tag = "1033")]
+    pub space: ::core::option::Option<SpaceStats>,
+    /// The median delay with which the store's recent timers fired, in microseconds.
+    #[prost(uint64, optional, tag = "1034")]
+    pub timer_delay_us: ::core::option::Option<u64>,
+}
+/// TinyKV: the parts of a store's disk use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpaceStats {
+    /// The part of the store's used bytes that is deleted, replaced or expired.
+    #[prost(uint64, tag = "1")]
+    pub garbage_bytes: u64,
+    /// The size of its log's files.
+    #[prost(uint64, tag = "2")]
+    pub log_bytes: u64,
+    /// The free bytes below which it refuses writes.
+    #[prost(uint64, tag = "3")]
+    pub reserve_bytes: u64,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]

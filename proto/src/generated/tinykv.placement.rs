@@ -629,6 +629,9 @@ pub struct OverviewRequest {
     /// Maximum number of regions; 0 means 10,000.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
+    /// Whether to compute each store's `loss_obstacle`.
+    #[prost(bool, tag = "5")]
+    pub with_losses: bool,
 }
 /// A summary of the whole cluster, as the placement leader sees it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -691,6 +694,19 @@ pub struct OverviewResponse {
     /// Number of key ranges without a region.
     #[prost(uint64, tag = "19")]
     pub gaps: u64,
+    /// The causes that keep old versions beyond `gc_life_ms`, longest delay first.
+    #[prost(message, repeated, tag = "20")]
+    pub collection_delays: ::prost::alloc::vec::Vec<CollectionDelay>,
+}
+/// A cause that holds back the collection of old versions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CollectionDelay {
+    /// The hold, the store with a reader, or the locks, as a noun phrase.
+    #[prost(string, tag = "1")]
+    pub holder: ::prost::alloc::string::String,
+    /// The additional history that it keeps.
+    #[prost(uint64, tag = "2")]
+    pub delay_ms: u64,
 }
 /// Plans to give up lost keys, or executes such a plan.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -847,6 +863,18 @@ pub struct StoreStatus {
     /// Number of its regions that have no majority.
     #[prost(uint64, tag = "28")]
     pub regions_without_majority: u64,
+    /// The parts of its disk use, unless it is of an older release.
+    #[prost(message, optional, tag = "29")]
+    pub space: ::core::option::Option<super::super::pdpb::SpaceStats>,
+    /// The reason its drain cannot finish; empty if there is none.
+    #[prost(string, tag = "30")]
+    pub drain_obstacle: ::prost::alloc::string::String,
+    /// The reason the other stores have no room for its replicas, if requested; empty if they have.
+    #[prost(string, tag = "31")]
+    pub loss_obstacle: ::prost::alloc::string::String,
+    /// If it leads nothing for lack of processor time, the delay of its timers in microseconds.
+    #[prost(uint64, optional, tag = "32")]
+    pub starved_us: ::core::option::Option<u64>,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]

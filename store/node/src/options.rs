@@ -37,6 +37,9 @@ pub struct NodeOptions {
     pub lease_reads: bool,
 }
 
+/// The default of [`NodeOptions::disk_reserve_bytes`], which every store uses.
+pub const DISK_RESERVE_BYTES: u64 = 128 << 20;
+
 impl Default for NodeOptions {
     fn default() -> NodeOptions {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -46,7 +49,7 @@ impl Default for NodeOptions {
             maintenance_threads: (processors / 2).max(2),
             log_queue_bytes_max: 64 << 20,
             message_queue_bytes_max: 64 << 20,
-            disk_reserve_bytes: 128 << 20,
+            disk_reserve_bytes: DISK_RESERVE_BYTES,
             snapshot_bytes_per_second: 400 << 20,
             evict_time_max: Duration::from_secs(3),
             lease_reads: true,

@@ -163,7 +163,7 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             outages,
         )?;
         encode_counters(&mut encoder, &figures)?;
-        engine::encode(&mut encoder, self.node.lsm())
+        engine::encode(&mut encoder, &self.node.inner.engine)
     }
 }
 

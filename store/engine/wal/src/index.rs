@@ -22,6 +22,8 @@ use crate::{Extent, Position};
 pub(crate) struct Index {
     /// The segments in use, by number. The last one is being written.
     pub(crate) segments: BTreeMap<u32, SegmentUse>,
+    /// The size of all segment files at the last maintenance, including spare ones.
+    pub(crate) file_bytes: u64,
     /// The live groups.
     pub(crate) groups: BTreeMap<GroupId, GroupLog>,
     /// The tombstones that have not been forgotten.

@@ -47,6 +47,8 @@ impl Wal {
             let prepared = self.prepare_spare();
             record_if_transient(prepared, &mut maintenance)?;
         }
+        self.index.lock().file_bytes =
+            u64::from(self.pool.file_count()) * u64::from(self.options.segment_bytes);
         Ok(maintenance)
     }
 

@@ -38,6 +38,11 @@ pub struct Extent {
 }
 
 impl WalReader {
+    /// Returns the approximate size of the log's files, including spare ones.
+    pub fn file_bytes(&self) -> u64 {
+        self.index.lock().file_bytes
+    }
+
     /// Returns the entries `from..=upto`, limited to a total [`Entry::size`] of `bytes_max`. At
     /// least one entry is returned.
     ///

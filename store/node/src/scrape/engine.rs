@@ -5,12 +5,17 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use tinykv_lsm::{LevelStatistics, Lsm, Statistics};
+use tinykv_engine::Engine;
+use tinykv_lsm::{LevelStatistics, Statistics};
 
 use super::{encode_counter, encode_gauge};
 
 /// Encodes all metrics of the engine.
-pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(), fmt::Error> {
+pub(super) fn encode(
+    encoder: &mut DescriptorEncoder<'_>,
+    engine: &Engine,
+) -> Result<(), fmt::Error> {
+    let lsm = engine.lsm();
     let statistics = lsm.statistics();
     let pressure = lsm.pressure().fraction;
     let gauges = [
@@ -28,6 +33,16 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(
             "engine_debt_bytes",
             "Bytes that wait for compaction",
             statistics.debt_bytes,
+        ),
+        (
+            "engine_garbage_bytes",
+            "Bytes of tables that are deleted, replaced or expired",
+            lsm.garbage_bytes(),
+        ),
+        (
+            "log_file_bytes",
+            "Bytes of the log's files",
+            engine.log_reader().file_bytes(),
         ),
         (
             "engine_cache_bytes",

@@ -94,7 +94,9 @@ pub(crate) fn print(output: Output, stores: &[Store]) {
         "adds",
         "regions",
         "leaders",
-        "used",
+        "live",
+        "garbage",
+        "log",
         "free",
         "labels",
     ];
@@ -117,7 +119,9 @@ pub(crate) fn print(output: Output, stores: &[Store]) {
             } else {
                 store.leaders.to_string()
             },
-            output::format_size(store.used_bytes),
+            output::format_size(store.live_bytes),
+            output::format_size(store.garbage_bytes),
+            output::format_size(store.log_bytes),
             output::format_size(store.available_bytes),
             store.labels.join(","),
         ]

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tinykv_command::value::PlacementTime;
+use tinykv_engine::Engine;
 use tinykv_node::metrics::slowness::Slowness;
+use tinykv_node::options::DISK_RESERVE_BYTES;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
@@ -80,6 +82,8 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             network: platform.network(),
             integrity: Some(context.integrity.stats(&context)),
             task_failure: task_failure(&context).unwrap_or_default(),
+            space: Some(space_stats(platform.engine())),
+            timer_delay_us: None,
             snapshot_bytes: platform.stats().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
@@ -177,10 +181,19 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     interval.clamp(INTERVAL_MIN, context.intervals.store_heartbeat_max)
 }
 
+fn space_stats(engine: &Engine) -> pdpb::SpaceStats {
+    pdpb::SpaceStats {
+        garbage_bytes: engine.lsm().garbage_bytes(),
+        log_bytes: engine.log_reader().file_bytes(),
+        reserve_bytes: DISK_RESERVE_BYTES,
+    }
+}
+
 fn stats(context: &RegionsContext, started: Duration, told: Option<Interval>) -> pdpb::StoreStats {
     let platform = context.platform.as_ref();
     let statistics = platform.lsm().statistics();
-    let used: u64 = statistics.levels.iter().map(|level| level.bytes).sum();
+    let in_tables: u64 = statistics.levels.iter().map(|level| level.bytes).sum();
+    let used = in_tables + platform.lsm().live_in_memory(b"", b"").bytes;
     let available = platform
         .env()
         .available_space(&context.data_dir)
