@@ -32,6 +32,16 @@ tests:
         eval_time: 5h
         exp_samples: [{ labels: '{alertname="TinykvWatchHistoryGone"}', value: 1 }]
       - { expr: ALERTS, eval_time: 6h, exp_samples: [] }
+  # A hold is forgotten.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x8 }
+      - { series: 'tinykv_placement_gc_held_seconds{holder="a"}', values: 0+3600x8 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6h, exp_samples: [] }
+      - expr: sum by (alertname, holder) (ALERTS{alertstate="firing"})
+        eval_time: 7h
+        exp_samples: [{ labels: '{alertname="TinykvCollectionHeldBack", holder="a"}', value: 1 }]
   # A new cluster: it begins after nine days, and its first backup fails.
   - interval: 1h
     input_series:

@@ -83,6 +83,10 @@ groups:
         expr: increase(tinykv_feed_history_gone_total[10m]) > 0
         annotations:
           summary: "a watch on {{ $labels.instance }} ended because its changes were removed: check watch_keep_ms and watch_region_mib_max"
+      - alert: TinykvCollectionHeldBack
+        expr: tinykv_placement_gc_held_seconds > 6 * 3600
+        annotations:
+          summary: "{{ $labels.holder }} keeps over 6 hours of old versions on disk: see tinykv-ctl txn gc"
       - alert: TinykvCertificateExpires
         expr: tinykv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         annotations:

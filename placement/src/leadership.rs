@@ -15,6 +15,7 @@ use tinykv_replica::{Region, StoreId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::collection::Collection;
 use crate::coordinator::{
     CancelRefusal, Coordinator, OperatorSelector, Recreations, ReportOutcome, TombstoneReport,
     TombstoneResponse,
@@ -59,8 +60,8 @@ pub struct Leadership {
     /// Whether a timestamp was allocated since the last safe point check, which indicates
     /// transactions.
     has_allocated_timestamps: AtomicBool,
-    /// The time of the last safe point check.
-    last_collection: Mutex<Option<Duration>>,
+    /// The progress of the safe point. No other lock is acquired while it is held.
+    pub(crate) collection: Mutex<Collection>,
 }
 
 #[derive(Debug)]
@@ -85,7 +86,7 @@ impl Leadership {
             next_stream: AtomicU64::new(1),
             lock_waits: Mutex::default(),
             has_allocated_timestamps: AtomicBool::new(false),
-            last_collection: Mutex::new(None),
+            collection: Mutex::default(),
         }
     }
 
@@ -94,14 +95,8 @@ impl Leadership {
         self.has_allocated_timestamps.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether the safe point should be raised: once per `interval`, if there were
-    /// transactions.
-    pub(crate) fn should_raise_safe_point(&self, interval: Duration, now: Duration) -> bool {
-        let mut last = self.last_collection.lock();
-        if last.is_some_and(|last| now < last + interval) {
-            return false;
-        }
-        *last = Some(now);
+    /// Returns whether a timestamp was allocated since the last call.
+    pub(crate) fn take_timestamps_allocated(&self) -> bool {
         self.has_allocated_timestamps.swap(false, Ordering::Relaxed)
     }
 

@@ -63,6 +63,7 @@ pub mod timestamps;
 pub mod view;
 
 mod cloning;
+mod collection;
 mod group;
 mod leader_loop;
 mod leadership;

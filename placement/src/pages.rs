@@ -20,6 +20,7 @@ use tinykv_process::process::Stop;
 use tinykv_process::server::Server;
 use tinykv_tls::Credentials;
 
+use crate::collection::physical_ms;
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
 use crate::schedule::ClusterModel;
@@ -120,7 +121,7 @@ impl Collector for Metrics {
         let Some(leadership) = leadership else {
             return Ok(());
         };
-        let now = group.now();
+        let (now, time_ms) = (group.now(), group.time_ms());
         let state = group.state().read();
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
@@ -193,8 +194,38 @@ impl Collector for Metrics {
             u64::from(!backups.url.is_empty() && !backups.error.is_empty()),
         )?;
 
+        let delays = leadership
+            .collection
+            .lock()
+            .delays(&state, view, time_ms, now);
+        encode_collection(&mut encoder, state.history().safe_point, delays)?;
         encode_network(&mut encoder, view, settings)
     }
+}
+
+fn encode_collection(
+    encoder: &mut DescriptorEncoder<'_>,
+    safe_point: u64,
+    delays: Vec<(String, u64)>,
+) -> Result<(), std::fmt::Error> {
+    let gauge = ConstGauge::new(physical_ms(safe_point) / 1000);
+    gauge.encode(encoder.encode_descriptor(
+        "tinykv_placement_safe_point_timestamp_seconds",
+        "Time of the safe point, before which old versions may be removed; 0: none.",
+        None,
+        gauge.metric_type(),
+    )?)?;
+    scrape::encode_labelled_gauge(
+        encoder,
+        (
+            "tinykv_placement_gc_held_seconds",
+            "History that a holder keeps beyond gc_life_ms.",
+        ),
+        "holder",
+        delays
+            .into_iter()
+            .map(|(holder, ms)| (holder, ms as f64 / 1e3)),
+    )
 }
 
 fn encode_network(

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
+use tinykv_console::output::format_duration;
 use tinykv_console::profile::address_from_url;
 use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
@@ -342,6 +343,13 @@ fn notes(answer: &OverviewResponse) -> Vec<String> {
     let mut notes = Vec::from_iter(
         pending.map(|it| format!("{} is not met at present: {}", it.name, it.state)),
     );
+    notes.extend(answer.collection_delays.iter().map(|it| {
+        format!(
+            "{} keeps old versions for {} beyond gc_life_ms: see `tinykv-ctl txn gc`",
+            it.holder,
+            format_duration(it.delay_ms)
+        )
+    }));
     let possible = answer.cluster_version_possible;
     if possible > answer.cluster_version {
         notes.push(format!(

@@ -6,16 +6,10 @@ use std::time::Duration;
 use tinykv_keys::cluster_version::HISTORY_FROM;
 
 use super::LeaderLoop;
+use crate::collection::READERS_HOLD_MS_MAX;
 use crate::leadership::Leadership;
 use crate::state::{Command, Settings};
 use crate::timestamps::Timestamp;
-
-/// Number of times the safe point is raised per retention period.
-const COLLECTIONS_PER_RETENTION: u32 = 2;
-
-/// Maximum time for which an active reader holds back the safe point. Longer reads need an explicit
-/// hold.
-const READERS_HOLD_MS_MAX: u64 = 24 * 3_600_000;
 
 impl LeaderLoop {
     /// Raises the safe point if a collection is due.
@@ -26,12 +20,26 @@ impl LeaderLoop {
         now: Duration,
     ) {
         let version = self.group.state().read().cluster_version();
-        let interval = Duration::from_millis(settings.gc_life_ms) / COLLECTIONS_PER_RETENTION;
         let read_from_ms = leadership.coordinator().view().read_from_ms(now);
         let Some(read_from_ms) = read_from_ms.filter(|_| version >= HISTORY_FROM) else {
             return;
         };
-        if !leadership.should_raise_safe_point(interval, now) {
+        let (has_transactions, time_ms) =
+            (leadership.take_timestamps_allocated(), self.group.time_ms());
+        let is_due = {
+            let (state, mut collection) = (self.group.state().read(), leadership.collection.lock());
+            if has_transactions {
+                // Timestamps may be ahead of the clock, but not of their bound.
+                collection.on_transaction(state.timestamp_bound_ms());
+            }
+            collection.is_due(
+                state.history(),
+                Duration::from_millis(settings.gc_life_ms),
+                time_ms,
+                now,
+            )
+        };
+        if !is_due {
             return;
         }
         // Use a timestamp instead of the clock, so that all later timestamps are above the safe

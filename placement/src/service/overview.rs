@@ -49,6 +49,10 @@ impl placement::placement_server::Placement for Service {
             .values()
             .filter(|it| cluster.lacks_majority(it))
             .collect();
+        let delays = leadership
+            .collection
+            .lock()
+            .delays(&state, view, now_ms, now);
         let regions = if request.with_regions {
             list_regions(&state, view, &request, now)
         } else {
@@ -80,7 +84,10 @@ impl placement::placement_server::Placement for Service {
             } else {
                 0
             },
-            collection_delays: Vec::new(),
+            collection_delays: delays
+                .into_iter()
+                .map(|(holder, delay_ms)| placement::CollectionDelay { holder, delay_ms })
+                .collect(),
             zones: zones(view, state.settings()),
             rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),

@@ -45,6 +45,9 @@ pub struct StoreView {
 /// Maximum time that a new leader waits for stores to report their readers.
 const READER_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Time for which the last report of a silent store protects its readers, which may continue elsewhere.
+const READER_REPORT_AGE_MAX: Duration = Duration::from_secs(600);
+
 impl ClusterView {
     /// Returns the earliest time, in milliseconds, as of which any store is reading transactional
     /// keys. Returns `u64::MAX` if there is no such reader, and `None` while a store may not have
@@ -58,11 +61,20 @@ impl ClusterView {
         if self.stores.values().any(|store| may_tell(&store)) {
             return None;
         }
-        let told = self
-            .stores
-            .values()
-            .filter_map(|store| store.stats.read_from_ms);
-        Some(told.min().unwrap_or(u64::MAX))
+        Some(
+            self.readers(now)
+                .map(|(_, from_ms)| from_ms)
+                .min()
+                .unwrap_or(u64::MAX),
+        )
+    }
+
+    /// Returns the stores with a long-running reader, each with the time as of which it reads.
+    pub(crate) fn readers(&self, now: Duration) -> impl Iterator<Item = (StoreId, u64)> {
+        let present = self.stores.values().filter(move |it| {
+            it.record.life != StoreLifecycle::Tombstone && it.silence(now) < READER_REPORT_AGE_MAX
+        });
+        present.filter_map(|it| Some((it.record.id, it.stats.read_from_ms?)))
     }
 }
 

@@ -266,4 +266,8 @@ fn the_oldest_reader_of_any_store_holds_the_history() {
         view.on_store_heartbeat(StoreId(id), stats, &Settings::default(), 105 * SECOND);
     }
     assert_eq!(from(&view, 110), Some(500));
+    view.stores.get_mut(&StoreId(3)).expect("known").record.life =
+        crate::state::StoreLifecycle::Tombstone;
+    assert_eq!(from(&view, 110), Some(700), "a store has left");
+    assert_eq!(from(&view, 705), Some(u64::MAX), "the other one is silent");
 }
