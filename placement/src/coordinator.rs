@@ -433,6 +433,7 @@ impl Coordinator {
             self.view.avoid(operator.region, store, now);
         }
         self.charge_scatter_budget(&operator);
+        self.view.record_arrivals(&operator);
         let ended = EndedOperator {
             operator,
             ending,

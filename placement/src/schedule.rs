@@ -9,6 +9,7 @@
 //! Safety does not depend on the plan alone. Whether a peer may be removed is checked again,
 //! against the current view, when the order is sent ([`Step`]).
 
+mod additions;
 mod balance_leaders;
 mod balance_regions;
 mod cluster;

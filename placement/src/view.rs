@@ -13,6 +13,7 @@ mod integrity;
 mod reachability;
 mod region_table;
 mod regions;
+mod space;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,8 @@ pub use integrity::{IntegrityStats, PassStats};
 pub use reachability::{Reachability, UnreachableReport};
 pub use region_table::RegionTable;
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
+pub(crate) use space::Purpose;
+pub use space::SpaceHistory;
 pub use stores::{
     FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats, StoreView,
 };

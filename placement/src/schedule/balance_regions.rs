@@ -16,13 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::heat::HotThreshold;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 /// Minimum tolerated difference between the region counts of two stores.
 const DIFFERENCE_MAX: u32 = 2;
@@ -70,7 +71,7 @@ impl<'a> Balancer<'a> {
             cluster,
             tolerance: DIFFERENCE_MAX.max(scales.average() / TOLERANCE_DIVISOR),
             loads: scales,
-            additions: PendingAdditions::new(cluster),
+            additions: PendingAdditions::new(cluster, planned, Purpose::Balance),
             locations: Locations::new(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
             movable: BTreeMap::new(),
@@ -117,7 +118,7 @@ impl<'a> Balancer<'a> {
             open.find_map(|(from, to)| Some((from, to, self.choose(from.0, to.0)?)))?;
         let decision = self.decide(region, peer, from.1, to);
         self.busy.insert(region.region.id);
-        self.additions.add(to.0);
+        self.additions.add(to.0, region);
         self.loads.remove(from.0);
         self.loads.add(to.0);
         Some(decision)
@@ -135,6 +136,7 @@ impl<'a> Balancer<'a> {
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
                 && self.cluster.rule_allows_move(region, *peer, to)
+                && self.additions.fits(to, region)
                 && !self.locations.is_closer(region, *peer, to)
         };
         movable.find(fits).copied()
@@ -155,7 +157,7 @@ impl<'a> Balancer<'a> {
                     Rejection::PlacementRule
                 } else if self.locations.is_closer(region, peer, store) {
                     Rejection::Isolation
-                } else if let Some(why) = self.additions.why_at_limit(store) {
+                } else if let Some(why) = self.additions.why_refused(store, region) {
                     why
                 } else {
                     Rejection::Score(i64::from(regions))

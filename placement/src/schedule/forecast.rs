@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::Peer;
+use tinykv_replica::{Peer, StoreId};
 
 use super::operator::replicas_copied;
 use super::{Cluster, Decision, EndedOperator, Operator, OperatorIds, OperatorOutcome, Step, plan};
@@ -182,6 +182,13 @@ impl Simulation {
         }
     }
 
+    fn resize_store(&mut self, store: StoreId, bytes: i64) {
+        if let Some(stats) = self.view.stores.get_mut(&store).map(|it| &mut it.stats) {
+            stats.used_bytes = stats.used_bytes.saturating_add_signed(bytes);
+            stats.available_bytes = stats.available_bytes.saturating_sub_signed(bytes);
+        }
+    }
+
     fn apply_step(&mut self, id: GroupId, step: &Step) {
         let Some(mut region) = self.view.regions.remove(&id) else {
             return;
@@ -217,8 +224,10 @@ impl Simulation {
                 peers.retain(|it| it.id != *peer);
                 peers.push(Peer::voter(*peer, *store));
                 region.pending.remove(peer);
+                self.resize_store(*store, region.stats.size_bytes.cast_signed());
             }
-            Step::Remove { peer, .. } => {
+            Step::Remove { peer, store } => {
+                self.resize_store(*store, -region.stats.size_bytes.cast_signed());
                 peers.retain(|it| it.id != *peer);
                 region.leader = region
                     .leader

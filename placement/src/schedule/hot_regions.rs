@@ -19,13 +19,14 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::heat::HotThreshold;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision, Step};
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 /// Time for which a region must have had load before it is moved.
 const SUSTAINED_MIN: Duration = Duration::from_secs(5);
@@ -61,7 +62,7 @@ pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) ->
         sources,
         busy: planned.iter().map(|decision| decision.region).collect(),
         locations: Locations::new(cluster),
-        additions: PendingAdditions::new(cluster),
+        additions: PendingAdditions::new(cluster, planned, Purpose::Balance),
         loads: store_loads(cluster),
     };
     let max = cluster.settings.hot_limit as usize;
@@ -186,7 +187,7 @@ impl<'a> HotBalancer<'a> {
             .counts
             .extend([(chosen.from.0, source), (chosen.to.0, target)]);
         if !chosen.is_transfer() {
-            self.additions.add(chosen.to.0);
+            self.additions.add(chosen.to.0, chosen.region);
         }
         self.busy.insert(decision.region);
         Some(decision)
@@ -249,7 +250,7 @@ impl<'a> HotBalancer<'a> {
         } else if self.locations.is_closer(region, it.peer, to) {
             Some(Rejection::Isolation)
         } else {
-            self.additions.why_at_limit(to)
+            self.additions.why_refused(to, region)
         }
     }
 

@@ -10,12 +10,13 @@ use std::collections::BTreeSet;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoads, collect_decisions};
 use super::{Action, Decision};
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 /// Maximum number of concurrent isolation moves for each 16 stores.
 const MOVES_MAX: usize = 4;
@@ -26,7 +27,7 @@ pub(super) fn improve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
     if locations.are_unlabelled() {
         return Vec::new();
     }
-    let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
+    let decided: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
     let domains = locations.domain_counts(cluster);
     let close = cluster
         .view
@@ -37,12 +38,12 @@ pub(super) fn improve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
         cluster,
         locations,
         loads: StoreLoads::new(cluster, |held| held.regions),
-        additions: PendingAdditions::new(cluster),
+        additions: PendingAdditions::new(cluster, planned, Purpose::Relief),
     };
 
     collect_decisions(cluster, Rule::BadIsolation, MOVES_MAX, room, || {
         regions.find_map(|region| {
-            let busy = planned.contains(&region.region.id);
+            let busy = decided.contains(&region.region.id);
             (!busy).then(|| mender.next(region)).flatten()
         })
     })
@@ -72,7 +73,7 @@ impl IsolationPlanner<'_> {
                 let (to, losers) = self.choose(region, peer, before);
                 Some((before, peer, to?, losers))
             })?;
-        self.additions.add(to);
+        self.additions.add(to, region);
         self.loads.add(to);
         let sum = |closeness: Closeness| closeness.iter().map(|shared| u64::from(*shared)).sum();
         let facts = [
@@ -115,7 +116,7 @@ impl IsolationPlanner<'_> {
                 Rejection::Avoided
             } else if after >= before {
                 Rejection::Isolation
-            } else if let Some(why) = self.additions.why_at_limit(*store) {
+            } else if let Some(why) = self.additions.why_refused(*store, region) {
                 why
             } else {
                 fit.push((after, *regions, *store));

@@ -15,13 +15,14 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
 use super::ClusterModel;
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::operator::PEERS_MAX;
 use super::reason::{Fact, Reason, Rule};
 use super::{Action, Decision};
 use crate::state::Settings;
-use crate::view::{RegionView, StoreState};
+use crate::view::{Purpose, RegionView, StoreState};
 
 pub use refusal::ManualRefusal;
 
@@ -308,6 +309,7 @@ impl RequestChecker<'_> {
             return Err(ManualRefusal::StoreStopping { store });
         }
         self.check_space(store)?;
+        self.check_room(store)?;
         self.check_rule(store, |it| match leaving {
             // The replacement of a failed peer comes before a preference.
             Some(peer) if self.is_healthy(peer) => it.rule_allows_move(self.region, peer, store),
@@ -356,6 +358,22 @@ impl RequestChecker<'_> {
         } else {
             Ok(())
         }
+    }
+
+    fn check_room(&self, store: StoreId) -> Result<(), ManualRefusal> {
+        let additions = PendingAdditions::new(self.cluster, &[], Purpose::Required);
+        if additions.fits(store, self.region) {
+            return Ok(());
+        }
+        Err(ManualRefusal::NoRoom {
+            store,
+            needed_mib: self.region.stats.size_bytes.div_ceil(1 << 20),
+            room_mib: additions
+                .room(store, Purpose::Required)
+                .max(0)
+                .cast_unsigned()
+                >> 20,
+        })
     }
 
     fn is_healthy(&self, peer: Peer) -> bool {

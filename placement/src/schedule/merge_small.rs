@@ -21,14 +21,15 @@ use tinykv_keys::is_bootstrap_edge;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::heat::HotThreshold;
 use super::locations::Locations;
 use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds, required_moves};
 use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
-use super::store_loads::{PendingAdditions, collect_decisions, why_ineligible};
+use super::store_loads::{collect_decisions, why_ineligible};
 use super::{Action, Decision};
-use crate::view::{RegionView, SplitThresholds, StoreState};
+use crate::view::{Purpose, RegionView, SplitThresholds, StoreState};
 
 /// Plans at most `room` merges, skipping the regions in `planned`.
 pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
@@ -73,7 +74,7 @@ impl<'a> Merger<'a> {
             examined: 0,
             busy: planned.iter().map(|decision| decision.region).collect(),
             merges: BTreeMap::new(),
-            additions: PendingAdditions::new(cluster),
+            additions: PendingAdditions::new(cluster, planned, Purpose::Required),
             heat: HotThreshold::new(cluster),
             locations: Locations::new(cluster),
             splits: lowest_split_thresholds(cluster.view),
@@ -129,7 +130,7 @@ impl<'a> Merger<'a> {
             ..Reason::new(Rule::MergeSmall, Fact::list(facts))
         };
         for (_, to) in self.required_moves(source, target) {
-            self.additions.add(to);
+            self.additions.add(to, source);
         }
         self.record_merge(source, target);
         let target = target.region.id;
@@ -179,7 +180,7 @@ impl<'a> Merger<'a> {
             if !self.cluster.is_allowed(source, *to) {
                 return Err(Rejection::PlacementRule);
             }
-            if let Some(why) = self.additions.why_at_limit(*to) {
+            if let Some(why) = self.additions.why_refused(*to, source) {
                 return Err(why);
             }
         }

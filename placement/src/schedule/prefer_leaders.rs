@@ -6,12 +6,13 @@
 
 use tinykv_replica::StoreId;
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoads, collect_decisions};
 use super::{Action, Decision};
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 /// Maximum number of concurrent moves of replicas.
 const MOVES_MAX: usize = 4;
@@ -70,17 +71,21 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
     }
     let mut loads = StoreLoads::new(cluster, |held| held.regions);
     loads.exclude_evicted(cluster.view);
-    let (locations, mut additions) = (Locations::new(cluster), PendingAdditions::new(cluster));
+    let (locations, mut additions) = (
+        Locations::new(cluster),
+        PendingAdditions::new(cluster, planned, Purpose::Relief),
+    );
     let mut decisions = cluster.limit_searches(regions).filter_map(|region| {
         // The peer on the fullest store makes way, if the distances allow it.
-        let leaving = |to| match why_unfit(cluster, region, to).or(additions.why_at_limit(to)) {
-            Some(why) => Err(why),
-            None => region
-                .voters()
-                .filter(|it| !locations.is_closer(region, *it, to))
-                .max_by_key(|it| loads.counts.get(&it.store))
-                .ok_or(Rejection::Isolation),
-        };
+        let leaving =
+            |to| match why_unfit(cluster, region, to).or(additions.why_refused(to, region)) {
+                Some(why) => Err(why),
+                None => region
+                    .voters()
+                    .filter(|it| !locations.is_closer(region, *it, to))
+                    .max_by_key(|it| loads.counts.get(&it.store))
+                    .ok_or(Rejection::Isolation),
+            };
         let fit = loads
             .counts
             .iter()
@@ -91,7 +96,7 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
                 .err()
                 .unwrap_or(Rejection::Score(count.into()))
         });
-        additions.add(to);
+        additions.add(to, region);
         loads.add(to);
         loads.remove(old.store);
         let action = Action::ReplaceReplica {

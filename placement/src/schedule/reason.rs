@@ -221,6 +221,8 @@ pub enum Rejection {
     Avoided,
     /// The store's disk is full.
     NoSpace,
+    /// The region would leave the store too little free space.
+    NoRoom,
     /// The store has reached its limit of concurrent peer additions.
     AdditionLimit,
     /// The store has reached its addition limit, which is reduced because it is or recently was
@@ -275,6 +277,7 @@ impl fmt::Display for Rejection {
             Rejection::Busy => f.write_str("busy"),
             Rejection::Avoided => f.write_str("an operator recently got stuck on it"),
             Rejection::NoSpace => f.write_str("no space on its disk"),
+            Rejection::NoRoom => f.write_str("too little room on its disk"),
             Rejection::AdditionLimit => f.write_str("enough peers are being added to it"),
             Rejection::Slow(score) => {
                 write!(

@@ -26,14 +26,15 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
 use super::ClusterModel;
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
 use super::reason::{Fact, Reason, RejectedStore, Rejection, Rule};
 use super::step::Step;
-use super::store_loads::{PendingAdditions, why_ineligible};
+use super::store_loads::why_ineligible;
 use super::{Action, Decision};
 use crate::state::StoreLifecycle;
-use crate::view::{Counts, RegionView, StoreState};
+use crate::view::{Counts, Purpose, RegionView, StoreState};
 
 /// Checks the window and the regions of failed stores, and returns at most `room` decisions.
 pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
@@ -58,7 +59,7 @@ pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
             break;
         }
         if let Some((action, reason)) = checker.check(region) {
-            checker.record_decision(&action);
+            checker.record_decision(region, &action);
             decisions.push(Decision {
                 region: region.region.id,
                 epoch: region.region.epoch,
@@ -157,7 +158,7 @@ impl<'a> Checker<'a> {
         Checker {
             cluster,
             load: projected_counts(cluster.view),
-            additions: PendingAdditions::new(cluster),
+            additions: PendingAdditions::new(cluster, &[], Purpose::Required),
             locations: Locations::new(cluster),
             out_of_reach: cluster
                 .view
@@ -357,6 +358,7 @@ impl<'a> Checker<'a> {
         let elsewhere = stores.any(|(store, known)| {
             self.cluster.state(*store) == StoreState::Up
                 && !known.stats.cannot_write()
+                && self.additions.fits(*store, region)
                 && !self.is_out_of_reach(region, *store)
                 && region.region.peer_on(*store).is_none()
                 && self.cluster.is_allowed(region, *store)
@@ -387,7 +389,8 @@ impl<'a> Checker<'a> {
 
     /// Chooses the store for a new peer, ignoring the peer `leaving`. Prefers a store on which no
     /// operator of the region got stuck recently, then the farthest from the other replicas, then
-    /// a preferred one if the region has none, then the one with the fewest regions.
+    /// a preferred one if the region has none, then one with ample room, then the one with the fewest
+    /// regions.
     fn choose_target(
         &self,
         region: &RegionView,
@@ -396,7 +399,7 @@ impl<'a> Checker<'a> {
     ) -> Option<StoreId> {
         let is_preferred = |store| self.cluster.is_preferred(region, store);
         let has_preferred = remaining_peers(region, leaving).any(|it| is_preferred(it.store));
-        let mut best: Option<(bool, Closeness, bool, i64, StoreId)> = None;
+        let mut best: Option<(bool, Closeness, bool, bool, i64, StoreId)> = None;
         let mut candidates = Vec::new();
         for store in self.cluster.view.stores.keys() {
             match self.why_ineligible(region, leaving, *store) {
@@ -409,6 +412,8 @@ impl<'a> Checker<'a> {
                         avoided,
                         close,
                         lacks_preferred,
+                        self.additions.room(*store, Purpose::Balance)
+                            < region.stats.size_bytes.cast_signed(),
                         self.regions_on(*store),
                         *store,
                     );
@@ -419,19 +424,22 @@ impl<'a> Checker<'a> {
                 }
             }
         }
-        let (is_avoided, closest, best_lacks, score, chosen) = best?;
+        let (is_avoided, closest, best_lacks, is_crowded, score, chosen) = best?;
         reason.chosen = Some((chosen, score));
-        let others = candidates.into_iter().filter(|other| other.4 != chosen);
+        let others = candidates.into_iter().filter(|other| other.5 != chosen);
         reason.rejected.extend(
-            others.map(|(avoided, close, lacks, score, store)| RejectedStore {
-                store,
-                why: match (avoided == is_avoided, close == closest) {
-                    (false, _) => Rejection::Avoided,
-                    (true, true) if lacks != best_lacks => Rejection::PlacementRule,
-                    (true, true) => Rejection::Score(score),
-                    (true, false) => Rejection::Isolation,
+            others.map(
+                |(avoided, close, lacks, crowded, score, store)| RejectedStore {
+                    store,
+                    why: match (avoided == is_avoided, close == closest) {
+                        (false, _) => Rejection::Avoided,
+                        (true, true) if lacks != best_lacks => Rejection::PlacementRule,
+                        (true, true) if crowded != is_crowded => Rejection::NoRoom,
+                        (true, true) => Rejection::Score(score),
+                        (true, false) => Rejection::Isolation,
+                    },
                 },
-            }),
+            ),
         );
         Some(chosen)
     }
@@ -464,7 +472,7 @@ impl<'a> Checker<'a> {
             Some(Rejection::Unreachable)
         } else if let Some(why) = why_ineligible(&known.stats) {
             Some(why)
-        } else if let Some(why) = self.additions.why_at_limit(store) {
+        } else if let Some(why) = self.additions.why_refused(store, region) {
             Some(why)
         } else if self.is_too_close(region, leaving, store) {
             Some(Rejection::Isolation)
@@ -474,9 +482,9 @@ impl<'a> Checker<'a> {
     }
 
     /// Accounts for a decision of this plan, so that later decisions see its effect.
-    fn record_decision(&mut self, action: &Action) {
+    fn record_decision(&mut self, region: &RegionView, action: &Action) {
         if let Action::AddReplica { to } | Action::ReplaceReplica { to, .. } = action {
-            self.additions.add(*to);
+            self.additions.add(*to, region);
             self.load.entry(*to).or_default().regions += 1;
         }
     }

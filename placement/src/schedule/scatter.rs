@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
+use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, Transfers, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, Transfers, collect_decisions};
 use super::{Action, Decision};
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 /// Maximum number of operators per region for one scatter request.
 pub const SCATTERS_MAX: u32 = 8;
@@ -83,7 +84,7 @@ impl<'a> Scatterer<'a> {
             locations: Locations::new(cluster),
             peers,
             leaders,
-            additions: PendingAdditions::new(cluster),
+            additions: PendingAdditions::new(cluster, planned, Purpose::Balance),
             free,
             busy: planned.iter().map(|decision| decision.region).collect(),
         }
@@ -98,7 +99,7 @@ impl<'a> Scatterer<'a> {
             .filter(|(_, to)| !self.additions.is_at_limit(to.0))
             .find_map(|(from, to)| Some((from, to, self.find_movable(from.0, to.0)?)))?;
         self.busy.insert(region.region.id);
-        self.additions.add(to.0);
+        self.additions.add(to.0, region);
         self.peers.remove(from.0);
         self.peers.add(to.0);
         let losers = self.peers.rejected_stores(from.0, to.0, |store, held| {
@@ -154,6 +155,7 @@ impl<'a> Scatterer<'a> {
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
                 && self.cluster.rule_allows_move(region, peer, to)
+                && self.additions.fits(to, region)
                 && !self.is_closer(region, peer, to);
             fits.then_some((*region, peer))
         })

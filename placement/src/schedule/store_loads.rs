@@ -14,7 +14,6 @@ use tinykv_replica::StoreId;
 use super::ClusterModel;
 use super::Decision;
 use super::cluster::Cluster;
-use super::operator::Operator;
 use super::patrol::Patrol;
 use super::reason::{RejectedStore, Rejection, Rule};
 use super::step::Step;
@@ -46,55 +45,6 @@ pub(super) fn collect_decisions(
         .count();
     let room = room.min(cluster.scale(max).saturating_sub(running));
     std::iter::from_fn(next).take(room).collect()
-}
-
-/// The number of peers being added to each store, checked against each store's limit.
-pub(super) struct PendingAdditions<'a> {
-    cluster: Cluster<'a>,
-    counts: BTreeMap<StoreId, u32>,
-}
-
-impl<'a> PendingAdditions<'a> {
-    /// Counts the additions that running operators have yet to complete.
-    pub(super) fn new(cluster: Cluster<'a>) -> PendingAdditions<'a> {
-        let counts = BTreeMap::new();
-        let mut additions = PendingAdditions { cluster, counts };
-        for step in cluster
-            .view
-            .operators
-            .values()
-            .flat_map(Operator::remaining_steps)
-        {
-            if let Step::AddLearner { store, .. } = step {
-                additions.add(*store);
-            }
-        }
-        additions
-    }
-
-    /// Counts one more addition to the store.
-    pub(super) fn add(&mut self, store: StoreId) {
-        *self.counts.entry(store).or_default() += 1;
-    }
-
-    /// Returns whether the store has reached its limit of concurrent additions.
-    pub(super) fn is_at_limit(&self, store: StoreId) -> bool {
-        self.why_at_limit(store).is_some()
-    }
-
-    /// Returns the reason if the store has reached its limit of concurrent additions.
-    pub(super) fn why_at_limit(&self, store: StoreId) -> Option<Rejection> {
-        let additions = self.counts.get(&store).copied().unwrap_or_default();
-        let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
-        let is_full = additions >= known.addition_limit.additions_max(settings);
-        is_full.then(|| {
-            if known.addition_limit.is_reduced(settings) {
-                Rejection::Slow(known.stats.slow_score)
-            } else {
-                Rejection::AdditionLimit
-            }
-        })
-    }
 }
 
 /// Returns the reason why a store cannot take new peers or leaders, according to its own

@@ -11,6 +11,7 @@ use super::ClusterView;
 use super::addition_limit::AdditionLimit;
 use super::integrity::IntegrityStats;
 use super::reachability::UnreachableReport;
+use super::space::SpaceHistory;
 use crate::state::{Settings, StoreLifecycle, StoreRecord};
 
 /// A store as the leader knows it.
@@ -40,6 +41,8 @@ pub struct StoreView {
     pub addition_limit: AdditionLimit,
     /// The time of the last heartbeat that showed progress of the store's snapshots.
     pub transferred_at: Duration,
+    /// Recent changes of its free space.
+    pub space_history: SpaceHistory,
 }
 
 /// Maximum time that a new leader waits for stores to report their readers.
@@ -237,6 +240,7 @@ impl StoreView {
             damaged: BTreeMap::new(),
             addition_limit: AdditionLimit::default(),
             transferred_at: Duration::ZERO,
+            space_history: SpaceHistory::default(),
         }
     }
 
@@ -253,6 +257,7 @@ impl StoreView {
         if stats.snapshot_bytes > self.stats.snapshot_bytes {
             self.transferred_at = now;
         }
+        self.space_history.on_heartbeat(&self.stats, &stats, now);
         self.stats = stats;
     }
 

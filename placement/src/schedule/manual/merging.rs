@@ -69,6 +69,7 @@ impl RequestChecker<'_> {
         );
         for (_, to) in moves {
             self.check_up(to)?;
+            self.check_room(to)?;
             self.check_rule(to, |it| it.is_allowed(source, to))?;
         }
         Ok(Action::Merge { target })

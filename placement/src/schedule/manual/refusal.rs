@@ -124,6 +124,18 @@ pub enum ManualRefusal {
         /// The requested store.
         store: StoreId,
     },
+    /// The region would fill the store.
+    #[error(
+        "the region needs {needed_mib} MiB, and store {store} has room for {room_mib} MiB: name another store"
+    )]
+    NoRoom {
+        /// The requested store.
+        store: StoreId,
+        /// The region's size.
+        needed_mib: u64,
+        /// The store's room for replicas.
+        room_mib: u64,
+    },
     /// Leaders are being evicted from the store.
     #[error(
         "store {store} may not have leaders: name another store, or end that with \

@@ -1,0 +1,120 @@
+//! Counts the peers and the bytes on their way to each store, so that no move overloads or fills its target.
+
+use std::collections::BTreeMap;
+
+use tinykv_replica::StoreId;
+
+use super::cluster::Cluster;
+use super::operator::replicas_copied;
+use super::{Action, ClusterModel, Decision, Operator, Rejection, Step};
+use crate::view::{Purpose, RegionView};
+
+/// The peers being added to each store, checked against its limit and its room.
+pub(super) struct PendingAdditions<'a> {
+    cluster: Cluster<'a>,
+    purpose: Purpose,
+    counts: BTreeMap<StoreId, u32>,
+    bytes: BTreeMap<StoreId, u64>,
+}
+
+impl<'a> PendingAdditions<'a> {
+    /// Counts the additions of running operators, and the bytes of the `planned` decisions.
+    pub(super) fn new(
+        cluster: Cluster<'a>,
+        planned: &[Decision],
+        purpose: Purpose,
+    ) -> PendingAdditions<'a> {
+        let (mut counts, mut bytes) = (BTreeMap::new(), BTreeMap::new());
+        for operator in cluster.view.operators.values() {
+            for store in targets(operator.remaining_steps()) {
+                *counts.entry(store).or_default() += 1;
+            }
+            for store in targets(&operator.steps) {
+                *bytes.entry(store).or_default() +=
+                    operator.bytes / replicas_copied(&operator.steps);
+            }
+        }
+        for decision in planned {
+            if let Action::AddReplica { to } | Action::ReplaceReplica { to, .. } = decision.action {
+                *bytes.entry(to).or_default() +=
+                    cluster.view.regions[&decision.region].stats.size_bytes;
+            }
+        }
+        PendingAdditions {
+            cluster,
+            purpose,
+            counts,
+            bytes,
+        }
+    }
+
+    /// Counts one more addition to the store.
+    pub(super) fn add(&mut self, store: StoreId, region: &RegionView) {
+        *self.counts.entry(store).or_default() += 1;
+        *self.bytes.entry(store).or_default() += region.stats.size_bytes;
+    }
+
+    /// Returns the [room](crate::view::StoreView::room) that remains after the additions.
+    pub(super) fn room(&self, store: StoreId, purpose: Purpose) -> i64 {
+        let room = self
+            .cluster
+            .view
+            .stores
+            .get(&store)
+            .map_or(0, |it| it.room(purpose));
+        room.saturating_sub_unsigned(self.bytes.get(&store).copied().unwrap_or(0))
+    }
+
+    /// Returns whether the store has room for a replica of the region.
+    pub(super) fn fits(&self, store: StoreId, region: &RegionView) -> bool {
+        self.room(store, self.purpose) >= region.stats.size_bytes.cast_signed()
+    }
+
+    /// Returns the reason if the store cannot take a replica of the region now.
+    pub(super) fn why_refused(&self, store: StoreId, region: &RegionView) -> Option<Rejection> {
+        if self.fits(store, region) {
+            self.why_at_limit(store)
+        } else {
+            Some(Rejection::NoRoom)
+        }
+    }
+
+    /// Returns whether the store has reached its limit of concurrent additions.
+    pub(super) fn is_at_limit(&self, store: StoreId) -> bool {
+        self.why_at_limit(store).is_some()
+    }
+
+    /// Returns the reason if the store has reached its limit of concurrent additions.
+    fn why_at_limit(&self, store: StoreId) -> Option<Rejection> {
+        let additions = self.counts.get(&store).copied().unwrap_or_default();
+        let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
+        let is_full = additions >= known.addition_limit.additions_max(settings);
+        is_full.then(|| {
+            if known.addition_limit.is_reduced(settings) {
+                Rejection::Slow(known.stats.slow_score)
+            } else {
+                Rejection::AdditionLimit
+            }
+        })
+    }
+}
+
+impl ClusterModel {
+    /// Keeps counting the replicas of an ended operator until their stores' heartbeats include them.
+    pub(crate) fn record_arrivals(&mut self, operator: &Operator) {
+        for store in targets(&operator.steps) {
+            if let Some(store) = self.stores.get_mut(&store) {
+                store
+                    .space_history
+                    .on_arrival(operator.bytes / replicas_copied(&operator.steps));
+            }
+        }
+    }
+}
+
+fn targets(steps: &[Step]) -> impl Iterator<Item = StoreId> {
+    steps.iter().filter_map(|step| match step {
+        Step::AddLearner { store, .. } => Some(*store),
+        _ => None,
+    })
+}
