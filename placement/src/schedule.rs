@@ -23,6 +23,7 @@ mod hot_regions;
 mod isolation;
 mod locations;
 mod losses;
+mod low_space;
 mod manual;
 mod merge_small;
 mod merging;
@@ -40,6 +41,7 @@ mod safety;
 mod scatter;
 mod scores;
 mod step;
+mod store_bytes;
 mod store_loads;
 #[cfg(test)]
 mod tests;
@@ -187,6 +189,7 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
     let mut decisions = replicas::check(cluster, room);
     let rules: [Planner; _] = [
         evict::plan,
+        low_space::relieve,
         rule_bounds::split,
         prefer_leaders::transfer,
         isolation::improve,

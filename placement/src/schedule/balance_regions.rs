@@ -1,4 +1,4 @@
-//! Balances the number of peers across stores.
+//! Balances the number of peers across stores, and then their [bytes](super::store_bytes).
 //!
 //! Peers move one at a time from the store with the most to a store with the fewest, and only while
 //! the difference exceeds a tolerance: two, or a twentieth of the average per store. A move changes
@@ -8,6 +8,7 @@
 //! - the region has exactly its configured replicas, all healthy, so that the move never reduces
 //!   the voters that M10 relies on;
 //! - the peer is not hot, and the placement rule allows the move;
+//! - the target keeps ample room, so a small disk takes only what it can hold;
 //! - the peer does not end up closer to the other replicas;
 //! - no repair is in progress anywhere, because repairs take priority.
 
@@ -21,6 +22,7 @@ use super::cluster::Cluster;
 use super::heat::HotThreshold;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
+use super::store_bytes::StoreBytes;
 use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::{Purpose, RegionView};
@@ -45,14 +47,24 @@ pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
     }
     let mut balancer = Balancer::new(cluster, planned);
     collect_decisions(cluster, Rule::BalanceRegions, MOVES_MAX, room, || {
-        balancer.next()
+        balancer
+            .next(Measure::Regions)
+            .or_else(|| balancer.next(Measure::Bytes))
     })
+}
+
+/// The quantity that a move evens out.
+#[derive(Clone, Copy)]
+enum Measure {
+    Regions,
+    Bytes,
 }
 
 struct Balancer<'a> {
     cluster: Cluster<'a>,
     /// Number of regions per store.
     loads: StoreLoads,
+    bytes: StoreBytes,
     /// The peers being added to each store.
     additions: PendingAdditions<'a>,
     locations: Locations<'a>,
@@ -70,6 +82,7 @@ impl<'a> Balancer<'a> {
         let mut balancer = Balancer {
             cluster,
             tolerance: DIFFERENCE_MAX.max(scales.average() / TOLERANCE_DIVISOR),
+            bytes: StoreBytes::new(cluster, &scales),
             loads: scales,
             additions: PendingAdditions::new(cluster, planned, Purpose::Balance),
             locations: Locations::new(cluster),
@@ -88,7 +101,8 @@ impl<'a> Balancer<'a> {
 
     /// Collects the candidate peers in one pass, if any stores are imbalanced.
     fn collect_candidates(&mut self) {
-        if !self.loads.is_imbalanced(self.tolerance) {
+        let (mib, tolerance_mib) = self.bytes.in_mib(&self.loads);
+        if !self.loads.is_imbalanced(self.tolerance) && !mib.is_imbalanced(tolerance_mib) {
             return;
         }
         let heat = HotThreshold::new(self.cluster);
@@ -108,31 +122,54 @@ impl<'a> Balancer<'a> {
     }
 
     /// Returns the next move that improves the balance, if any.
-    fn next(&mut self) -> Option<Decision> {
-        let pairs = self
-            .loads
-            .imbalanced_pairs(self.tolerance, self.cluster.view.patrol)
+    fn next(&mut self, measure: Measure) -> Option<Decision> {
+        let (mib, tolerance_mib) = self.bytes.in_mib(&self.loads);
+        let (loads, tolerance, names) = match measure {
+            Measure::Regions => (
+                &self.loads,
+                self.tolerance,
+                ["regions there", "regions at the target"],
+            ),
+            Measure::Bytes => (&mib, tolerance_mib, ["MiB there", "MiB at the target"]),
+        };
+        let pairs = loads
+            .imbalanced_pairs(tolerance, self.cluster.view.patrol)
             .into_iter();
-        let mut open = pairs.filter(|(_, to)| !self.is_full(to.0));
+        let mut open = pairs.filter(|(_, to)| {
+            !self.additions.is_at_limit(to.0) && self.additions.room(to.0, Purpose::Balance) >= 0
+        });
         let (from, to, (region, peer)) =
-            open.find_map(|(from, to)| Some((from, to, self.choose(from.0, to.0)?)))?;
-        let decision = self.decide(region, peer, from.1, to);
+            open.find_map(|(from, to)| Some((from, to, self.choose(measure, from.0, to.0)?)))?;
+        let facts = [
+            ("from store", from.0.0),
+            (names[0], from.1.into()),
+            (names[1], to.1.into()),
+            ("difference left alone", tolerance.into()),
+        ];
+        let decision = self.decide(region, peer, loads, Fact::list(facts), to);
         self.busy.insert(region.region.id);
         self.additions.add(to.0, region);
         self.loads.remove(from.0);
         self.loads.add(to.0);
+        self.bytes.on_move(region, from.0, to.0);
         Some(decision)
     }
 
-    fn is_full(&self, store: StoreId) -> bool {
-        self.additions.is_at_limit(store)
-    }
-
     /// Chooses the region to move. Prefers one that `from` does not lead, then the smallest id.
-    fn choose(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
+    fn choose(
+        &self,
+        measure: Measure,
+        from: StoreId,
+        to: StoreId,
+    ) -> Option<(&'a RegionView, Peer)> {
         let mut movable = self.movable.get(&from)?.iter();
         let fits = |(region, peer): &&(&RegionView, Peer)| {
-            !self.busy.contains(&region.region.id)
+            let suits = match measure {
+                Measure::Regions => StoreBytes::allows,
+                Measure::Bytes => StoreBytes::is_improved_by,
+            };
+            suits(&self.bytes, region, from, to)
+                && !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
                 && self.cluster.rule_allows_move(region, *peer, to)
@@ -147,40 +184,32 @@ impl<'a> Balancer<'a> {
         !self.busy.contains(&region.region.id) && self.cluster.is_settled(region)
     }
 
-    fn decide(&self, region: &RegionView, peer: Peer, most: u32, to: StoreLoad) -> Decision {
-        let losers = self
-            .loads
-            .rejected_stores(peer.store, to.0, |store, regions| {
-                if region.region.peer_on(store).is_some() {
-                    Rejection::HasPeer
-                } else if !self.cluster.rule_allows_move(region, peer, store) {
-                    Rejection::PlacementRule
-                } else if self.locations.is_closer(region, peer, store) {
-                    Rejection::Isolation
-                } else if let Some(why) = self.additions.why_refused(store, region) {
-                    why
-                } else {
-                    Rejection::Score(i64::from(regions))
-                }
-            });
-        let facts = [
-            ("from store", peer.store.0),
-            ("regions there", u64::from(most)),
-            ("regions at the target", u64::from(to.1)),
-            ("difference left alone", u64::from(self.tolerance)),
-        ];
+    fn decide(
+        &self,
+        region: &RegionView,
+        peer: Peer,
+        loads: &StoreLoads,
+        facts: Vec<Fact>,
+        to: StoreLoad,
+    ) -> Decision {
+        let losers = loads.rejected_stores(peer.store, to.0, |store, regions| {
+            if region.region.peer_on(store).is_some() {
+                Rejection::HasPeer
+            } else if !self.cluster.rule_allows_move(region, peer, store) {
+                Rejection::PlacementRule
+            } else if self.locations.is_closer(region, peer, store) {
+                Rejection::Isolation
+            } else if let Some(why) = self.additions.why_refused(store, region) {
+                why
+            } else {
+                Rejection::Score(i64::from(regions))
+            }
+        });
         let action = Action::ReplaceReplica {
             old: peer.id,
             from: peer.store,
             to: to.0,
         };
-        Decision::new(
-            region,
-            action,
-            Rule::BalanceRegions,
-            Fact::list(facts),
-            to,
-            losers,
-        )
+        Decision::new(region, action, Rule::BalanceRegions, facts, to, losers)
     }
 }

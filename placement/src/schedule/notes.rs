@@ -3,10 +3,11 @@
 use tinykv_replica::StoreId;
 
 use super::heat::HotThreshold;
+use super::store_bytes::to_mib;
 use super::store_loads::StoreLoads;
 use super::{Cluster, backlog, blocked_repairs, eviction_blockers};
 use crate::state::{PlacementRule, StoreLifecycle};
-use crate::view::{RegionView, StoreState, StoreView};
+use crate::view::{Purpose, RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
     pub(crate) fn region_notes(self, region: &RegionView) -> Vec<String> {
@@ -109,6 +110,14 @@ impl Cluster<'_> {
             id,
             "leaders",
         ));
+        if let bytes @ 1.. = store.excess_bytes() {
+            notes.push(format!(
+                "it is low on space: {} MiB of replicas leave as far as other stores have room",
+                to_mib(bytes)
+            ));
+        } else if store.room(Purpose::Balance) < 0 {
+            notes.push("it has too little room to take replicas for balance".to_owned());
+        }
         for rule in self.view.rules.resolved() {
             if !rule.required.matches(&store.record.labels) {
                 notes.push(format!("{} allows no replicas here", rule.name()));

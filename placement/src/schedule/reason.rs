@@ -28,6 +28,8 @@ pub enum Rule {
     ExtraLearner,
     /// The region's leader is on a store that must not have leaders.
     EvictLeaders,
+    /// A voter is on a store that is low on space.
+    LowSpace,
     /// A placement rule begins or ends inside the region.
     RuleBounds,
     /// The leader is not on a store that its placement rule prefers.
@@ -40,7 +42,7 @@ pub enum Rule {
     Scatter,
     /// One store leads more regions than another.
     BalanceLeaders,
-    /// One store holds more regions than another.
+    /// One store holds more regions or bytes than another.
     BalanceRegions,
     /// A hot region is on a store that has more load than another.
     HotRegion,
@@ -52,7 +54,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules in order of importance, each with its description.
-    pub const ALL: [(Rule, &str); 19] = [
+    pub const ALL: [(Rule, &str); 20] = [
         (Rule::Manual, "executes a manual command"),
         (Rule::UnfinishedReplica, "promotes a learner"),
         (Rule::ExtraLearner, "removes a learner that is not needed"),
@@ -70,6 +72,10 @@ impl Rule {
             "moves leaders off evicted, full or stalled stores",
         ),
         (
+            Rule::LowSpace,
+            "moves peers off stores that are low on space",
+        ),
+        (
             Rule::RuleBounds,
             "splits regions at the prefixes of `rule set`",
         ),
@@ -84,7 +90,10 @@ impl Rule {
         ),
         (Rule::Scatter, "spreads regions on request"),
         (Rule::HotRegion, "spreads load; hot_limit 0 ends it"),
-        (Rule::BalanceRegions, "evens out the regions of stores"),
+        (
+            Rule::BalanceRegions,
+            "evens out the regions and bytes of stores",
+        ),
         (Rule::BalanceLeaders, "evens out the leaders of stores"),
         (Rule::MergeSmall, "merges neighbours; merge_limit 0 ends it"),
     ];
@@ -101,6 +110,7 @@ impl Rule {
             Rule::ExtraReplica => "extra-replica",
             Rule::ExtraLearner => "extra-learner",
             Rule::EvictLeaders => "evict-leaders",
+            Rule::LowSpace => "low-space",
             Rule::RuleBounds => "rule-bounds",
             Rule::PreferredLeader => "preferred-leader",
             Rule::PreferredReplica => "preferred-replica",
@@ -126,6 +136,7 @@ impl Rule {
             | Rule::ExtraReplica
             | Rule::ExtraLearner => true,
             Rule::EvictLeaders
+            | Rule::LowSpace
             | Rule::RuleBounds
             | Rule::PreferredLeader
             | Rule::PreferredReplica

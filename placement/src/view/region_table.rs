@@ -23,6 +23,7 @@ struct Indexes {
     by_start: BTreeSet<(Bytes, GroupId)>,
     by_store: BTreeMap<StoreId, BTreeSet<GroupId>>,
     leader_counts: BTreeMap<StoreId, u32>,
+    store_bytes: BTreeMap<StoreId, u64>,
     /// The regions with work, by its binary logarithm, which seldom changes.
     by_work: BTreeSet<(u32, GroupId)>,
     /// The work of each store's peers, and of all leaders, in KiB per second.
@@ -35,6 +36,7 @@ struct Entry {
     start: Bytes,
     stores: Vec<StoreId>,
     leader: Option<StoreId>,
+    bytes: u64,
     /// The work of the leader and of each follower.
     work_kib: [u32; 2],
 }
@@ -123,6 +125,11 @@ impl RegionTable {
             .unwrap_or(0)
     }
 
+    /// Returns the total size of the regions with a peer on the store.
+    pub fn store_bytes(&self, store: StoreId) -> u64 {
+        self.indexes().store_bytes.get(&store).copied().unwrap_or(0)
+    }
+
     /// Returns the last reported work of all leaders, in KiB per second.
     pub fn leader_work_kib(&self) -> u64 {
         self.indexes().leader_work_kib
@@ -194,8 +201,20 @@ impl Indexes {
         if (&old.start, &old.stores, old.leader) != (&new.start, &new.stores, new.leader) {
             self.remove(id, old);
             self.add(id, new);
-        } else if old.work_kib != new.work_kib {
+            return;
+        }
+        if old.work_kib != new.work_kib {
             self.change_work(id, &old, new.work_kib);
+        }
+        if old.bytes != new.bytes {
+            self.change_bytes(&old.stores, old.bytes, new.bytes);
+        }
+    }
+
+    fn change_bytes(&mut self, stores: &[StoreId], old: u64, new: u64) {
+        for store in stores {
+            let sum = self.store_bytes.entry(*store).or_default();
+            *sum = sum.wrapping_add(new).wrapping_sub(old);
         }
     }
 
@@ -223,6 +242,7 @@ impl Indexes {
     fn add(&mut self, id: GroupId, mut entry: Entry) {
         let work_kib = std::mem::take(&mut entry.work_kib);
         self.change_work(id, &entry, work_kib);
+        self.change_bytes(&entry.stores, 0, entry.bytes);
         self.by_start.insert((entry.start, id));
         for store in entry.stores {
             self.by_store.entry(store).or_default().insert(id);
@@ -234,6 +254,7 @@ impl Indexes {
 
     fn remove(&mut self, id: GroupId, entry: Entry) {
         self.change_work(id, &entry, [0, 0]);
+        self.change_bytes(&entry.stores, entry.bytes, 0);
         self.by_start.remove(&(entry.start, id));
         for store in entry.stores {
             self.by_store.entry(store).or_default().remove(&id);
@@ -250,6 +271,7 @@ impl Entry {
             start: known.region.start.clone(),
             stores: known.region.peers.iter().map(|it| it.store).collect(),
             leader: known.leader.map(|it| it.store),
+            bytes: known.stats.size_bytes,
             work_kib: known.flow.last_work().kib(),
         }
     }
