@@ -71,10 +71,10 @@ impl Problem {
 
     /// Returns whether the problem concerns only stored data, and so can outlast a complete start.
     pub fn is_about_data(&self) -> bool {
-        use ProblemKind::{Backup, Damage, Different, Irreparable, Rule, Task};
+        use ProblemKind::{Backup, Damage, Different, Drain, Irreparable, Rule, Task};
         matches!(
             self.kind,
-            Damage | Irreparable | Different | Task | Backup | Rule
+            Damage | Irreparable | Different | Task | Backup | Rule | Drain
         )
     }
 
@@ -128,6 +128,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             own.extend(readiness_problem(status, probe));
         }
         problems.extend(own);
+        problems.extend(drain_problem(status));
     }
     let may_serve = probes.is_empty() || problems.iter().any(|it| it.kind == ProblemKind::Unheard);
     problems.extend(unserved_problems(overview, may_serve));
@@ -277,6 +278,19 @@ fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
         )
     });
     irreparable.into_iter().chain(different)
+}
+
+fn drain_problem(status: &StoreStatus) -> Option<Problem> {
+    let (id, obstacle) = (id_of(status), &status.drain_obstacle);
+    (!obstacle.is_empty()).then(|| {
+        let text = format!("the drain of store {id} cannot finish: {obstacle}");
+        Problem::about(
+            ProblemKind::Drain,
+            id,
+            text,
+            &format!("store cancel-drain {id}  # or add a store, and it continues"),
+        )
+    })
 }
 
 fn damage_problem(status: &StoreStatus, address: &str) -> Option<Problem> {

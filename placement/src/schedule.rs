@@ -40,6 +40,7 @@ mod running;
 mod safety;
 mod scatter;
 mod scores;
+mod shortfall;
 mod step;
 mod store_bytes;
 mod store_loads;

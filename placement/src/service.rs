@@ -25,6 +25,7 @@ mod members;
 mod operators;
 mod overview;
 mod pd;
+mod plans;
 mod rebuild;
 mod regions;
 mod rules;

@@ -21,6 +21,8 @@ pub enum ProblemKind {
     Unreachable,
     /// A store's disk is full.
     Full,
+    /// A store's drain cannot finish.
+    Drain,
     /// A store's disk has stalled.
     Stalled,
     /// A store cannot flush or compact.

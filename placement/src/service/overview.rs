@@ -19,8 +19,8 @@ use crate::convert::{
 use crate::monitor::Monitor;
 use crate::readiness::VersionReadiness;
 use crate::schedule::{Cluster, ClusterModel};
-use crate::state::{Settings, State};
-use crate::view::{RegionView, StoreState};
+use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
+use crate::view::{Purpose, RegionView, StoreState};
 
 /// Maximum number of regions in one response.
 const REGIONS_MAX: usize = 10_000;
@@ -58,19 +58,23 @@ impl placement::placement_server::Placement for Service {
         } else {
             Vec::new()
         };
+        let mut stores = list_stores(
+            view,
+            &state,
+            &leadership.readiness(),
+            &self.shared.monitor.lock(),
+            &without_majority,
+            now,
+        );
+        for (status, store) in stores.iter_mut().zip(view.stores.values()) {
+            add_obstacles(status, cluster, &store.record, &request);
+        }
         Ok(Response::new(placement::OverviewResponse {
             header: Some(header),
             settings: Some(settings(&state)),
             members,
             leader_member_id,
-            stores: list_stores(
-                view,
-                &state,
-                &leadership.readiness(),
-                &self.shared.monitor.lock(),
-                &without_majority,
-                now,
-            ),
+            stores,
             regions,
             regions_total: view.regions.len() as u64,
             regions_complete: count_complete(view, state.settings(), now) as u64,
@@ -355,6 +359,27 @@ fn list_stores(
             }
         })
         .collect()
+}
+
+/// Adds the reason why the other stores cannot take a store's replicas.
+fn add_obstacles(
+    status: &mut placement::StoreStatus,
+    cluster: Cluster<'_>,
+    store: &StoreRecord,
+    request: &placement::OverviewRequest,
+) {
+    let shortfall = || cluster.shortfall_without(store.id, Purpose::Required);
+    match store.life {
+        StoreLifecycle::Leaving => status.drain_obstacle = shortfall().to_string(),
+        StoreLifecycle::Serving if request.with_losses => {
+            let shortfall = shortfall();
+            if shortfall.without_room > 0 {
+                status.loss_obstacle = shortfall.to_string();
+            }
+            status.is_needed |= shortfall.replicas() > shortfall.without_room;
+        }
+        StoreLifecycle::Serving | StoreLifecycle::Tombstone => {}
+    }
 }
 
 fn list_regions(

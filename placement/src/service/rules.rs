@@ -10,6 +10,7 @@ use super::{Service, refusal_header};
 use crate::convert::rules::{rule_command, rule_to_proto};
 use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{PlacementRule, State};
+use crate::view::Purpose;
 
 impl Service {
     pub(super) async fn apply_rule_change(
@@ -37,7 +38,7 @@ pub(super) fn statuses(
     now: Duration,
 ) -> Vec<PlacementRuleStatus> {
     let cluster = Cluster::new(view, state.settings(), now);
-    let mut statuses = BTreeMap::new();
+    let (mut statuses, mut pending) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
     for rule in view.rules.resolved() {
         let bounds = rule.ranges().into_iter().flatten();
         let unsplit = bounds.filter_map(|bound| {
@@ -79,6 +80,18 @@ pub(super) fn statuses(
         status.regions += 1;
         status.regions_pending += u64::from(!is_placed);
         status.leaders_elsewhere += u64::from(!is_led_there);
+        if !is_placed {
+            pending.entry(&rule.prefix).or_default().push(region);
+        }
+    }
+    for (prefix, regions) in pending {
+        let shortfall = cluster.shortfall(regions.into_iter(), None, Purpose::Required);
+        if let Some(status) = statuses.get_mut(prefix)
+            && status.obstacle.is_empty()
+            && shortfall.without_room > 0
+        {
+            status.obstacle = shortfall.to_string();
+        }
     }
     statuses.into_values().collect()
 }

@@ -12,11 +12,12 @@ use tinykv_replica::StoreId;
 use tonic::Status;
 
 use super::explain::decision_to_proto;
+use super::plans::try_command;
 use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
 use crate::convert::rules::rule_command;
 use crate::schedule::{Cluster, ManualRequest, MoveSpeed, Simulation, blocked_repairs, decide};
-use crate::state::{Command, Reply, State, StoreLifecycle, StoreRecord};
+use crate::state::{Command, State, StoreLifecycle, StoreRecord};
 
 /// Maximum number of decisions, and of blocked regions, listed in a forecast.
 const LISTED_MAX: usize = 20;
@@ -105,12 +106,10 @@ impl Service {
                 }
             };
         for command in commands {
-            if let Reply::Refused(refusal) = state.apply(command, &mut Vec::new()) {
-                return Err(refusal.to_string());
-            }
+            try_command(&command, &mut state, &mut simulation.view, simulation.now)
+                .map_err(|it| it.to_string())?;
         }
         simulation.settings = *state.settings();
-        simulation.view.sync_stores(&state, simulation.now);
         let (before, began) = (simulation.view.store_counts(), simulation.now);
         let is_cut_short = !simulation.run();
         let (view, cluster) = (

@@ -189,6 +189,9 @@ impl Service {
     /// # Errors
     /// UNAVAILABLE if the command is not known to be applied. It is safe to retry.
     pub async fn execute(&self, command: &Command) -> Result<Reply, Status> {
+        if let Some(refusal) = self.plan_refusal(command) {
+            return Ok(Reply::Refused(refusal));
+        }
         let group = self.group();
         let reply = group.propose(command, None).await;
         let reply = reply.map_err(|error| unavailable(&error))?;

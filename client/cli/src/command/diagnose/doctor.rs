@@ -11,11 +11,12 @@ use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
 use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
+use tinykv_proto::placement::{OverviewRequest, StoreStatus};
 use tokio::time::Instant;
 
 use crate::processes::{self, Process};
 use crate::protection;
-use crate::status::{Overview, fetch_overview};
+use crate::status::Overview;
 
 const CLOCK_DIFFERENCE_MS_MAX: i64 = 500;
 const SYNC_US_MAX: u64 = 1 << 16;
@@ -39,7 +40,12 @@ struct ProcessHealth {
 }
 
 pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
-    let (overview, began) = (fetch_overview(&global.link()).await?, Instant::now());
+    let request = OverviewRequest {
+        with_losses: true,
+        ..OverviewRequest::default()
+    };
+    let answer = global.link().call_until_answered(request).await?;
+    let (overview, began) = (Overview::of(&answer), Instant::now());
     let examine = async |process: Process| {
         // The first call only establishes the connection, so that the second can be timed.
         process.fetch_vitals("").await?;
@@ -75,6 +81,7 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
             .flatten(),
     );
     findings.extend(cluster_findings(&overview));
+    findings.extend(room_findings(&answer.stores));
     findings.extend(network::findings(&overview));
     let open = protection::warnings(&overview, &global.credentials).await;
     findings.extend(warning_findings(
@@ -217,6 +224,37 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         "see the stores that `status` names",
     ));
     findings
+}
+
+fn room_findings(stores: &[StoreStatus]) -> Vec<Finding> {
+    let id = |status: &StoreStatus| status.store.as_ref().map_or(0, |it| it.id);
+    let drains = stores.iter().filter(|it| !it.drain_obstacle.is_empty());
+    let drains = drains.map(|it| {
+        format!(
+            "the drain of store {} cannot finish: {}",
+            id(it),
+            it.drain_obstacle
+        )
+    });
+    let largest = stores
+        .iter()
+        .filter(|it| !it.loss_obstacle.is_empty())
+        .max_by_key(|it| it.used_bytes);
+    let loss = largest.map(|it| {
+        format!(
+            "if store {} is lost, {}: add a store",
+            id(it),
+            it.loss_obstacle
+        )
+    });
+    let well = match stores.iter().filter(|it| it.is_needed).count() {
+        0 => "the other stores can take the replicas of any lost store".to_owned(),
+        count => format!(
+            "{} could be replaced only by a new store",
+            format_count(count as u64, "store")
+        ),
+    };
+    warning_findings("room", drains.chain(loss).collect(), &well)
 }
 
 fn data_findings(overview: &Overview) -> Vec<Finding> {
