@@ -193,6 +193,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         is_stopping: stats.is_stopping,
         damaged_regions: stats.damaged_regions_id.clone(),
         slow_score: stats.slow_score,
+        timer_delay_us: heartbeat.timer_delay_us,
         read_from_ms: heartbeat.read_from_ms,
         splits: SplitThresholds {
             size_bytes: heartbeat.region_split_size,

@@ -128,6 +128,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             own.extend(readiness_problem(status, probe));
         }
         problems.extend(own);
+        problems.extend(starvation_problem(status));
         problems.extend(drain_problem(status));
     }
     let may_serve = probes.is_empty() || problems.iter().any(|it| it.kind == ProblemKind::Unheard);
@@ -278,6 +279,19 @@ fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
         )
     });
     irreparable.into_iter().chain(different)
+}
+
+fn starvation_problem(status: &StoreStatus) -> Option<Problem> {
+    let (id, ms) = (id_of(status), status.starved_us? / 1000);
+    let text = format!(
+        "store {id} has waited {ms} ms at a time for a processor, and gives up its leaders: check its machine's load and its CPU limit"
+    );
+    Some(Problem::about(
+        ProblemKind::Starved,
+        id,
+        text,
+        &format!("explain store {id}"),
+    ))
 }
 
 fn drain_problem(status: &StoreStatus) -> Option<Problem> {

@@ -14,6 +14,7 @@ mod reachability;
 mod region_table;
 mod regions;
 mod space;
+mod starvation;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ pub use region_table::RegionTable;
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
 pub(crate) use space::Purpose;
 pub use space::SpaceHistory;
+pub use starvation::Starvation;
 pub use stores::{
     FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats, StoreView,
 };
@@ -163,6 +165,7 @@ impl ClusterView {
         now: Duration,
     ) -> bool {
         let damaged = self.damaged_peers(store, &stats);
+        self.on_timer_delay(store, stats.timer_delay_us.unwrap_or(0), settings, now);
         self.reachability.on_report(store, &stats.unreached, now);
         match self.stores.get_mut(&store) {
             Some(known) => {

@@ -25,6 +25,8 @@ pub enum ProblemKind {
     Drain,
     /// A store's disk has stalled.
     Stalled,
+    /// A store lacks processor time.
+    Starved,
     /// A store cannot flush or compact.
     Maintenance,
     /// A store's background task keeps failing.

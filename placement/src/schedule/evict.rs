@@ -1,6 +1,6 @@
 //! Moves leaders off evicted stores, for example before maintenance or while a machine is slow. It
 //! also moves them off a store whose disk is stalled or full, because its regions cannot accept
-//! writes. Leaders stay if the other stores are in the same state.
+//! writes, and off one that lacks processor time. Leaders stay if the other stores are in the same state.
 //!
 //! Each region led from such a store gets a new leader: the caught-up voter on the store with the
 //! fewest leaders, among the preferred stores if possible.
@@ -52,7 +52,9 @@ pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
 
 pub(super) fn must_evict_leaders(view: &ClusterModel, store: StoreId) -> bool {
     let known = view.stores.get(&store);
-    view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
+    view.evicted.contains(&store)
+        || known
+            .is_some_and(|known| known.stats.cannot_write() || known.starvation.delay_us.is_some())
 }
 
 /// Returns the first few reasons why leaders cannot leave the store, one sentence each.
@@ -115,6 +117,7 @@ impl<'a> Evictor<'a> {
         let name = match view.stores.get(&from) {
             _ if view.evicted.contains(&from) => "from store",
             Some(known) if known.stats.is_out_of_space => "out of space: store",
+            Some(known) if known.stats.stalled_ms.is_none() => "short of processor time: store",
             _ => "stalled: store",
         };
         Fact::list([(name, from.0)])

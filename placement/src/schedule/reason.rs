@@ -69,7 +69,7 @@ impl Rule {
         ),
         (
             Rule::EvictLeaders,
-            "moves leaders off evicted, full or stalled stores",
+            "moves leaders off evicted, full or slow stores",
         ),
         (
             Rule::LowSpace,
@@ -245,6 +245,8 @@ pub enum Rejection {
     NotCaughtUp,
     /// The store's disk is stalled or very slow.
     Stalled,
+    /// The store gets far less processor time than the others.
+    Starved,
     /// Leaders are being evicted from the store.
     Evicted,
     /// A replica on the store would be too close to the others.
@@ -299,6 +301,7 @@ impl fmt::Display for Rejection {
             Rejection::NotSteady => f.write_str("not up for long enough"),
             Rejection::NotCaughtUp => f.write_str("its peer is not a caught-up voter"),
             Rejection::Stalled => f.write_str("its disk is stalled"),
+            Rejection::Starved => f.write_str("short of processor time"),
             Rejection::Evicted => f.write_str("its leaders are evicted"),
             Rejection::Isolation => f.write_str("too close to other replicas"),
             Rejection::PlacementRule => f.write_str("against the placement rule"),

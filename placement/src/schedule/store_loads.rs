@@ -97,6 +97,8 @@ impl StoreLoads {
                 Some(Rejection::Unreachable)
             } else if let Some(why) = why_ineligible(&known.stats) {
                 Some(why)
+            } else if known.starvation.delay_us.is_some() {
+                Some(Rejection::Starved)
             } else if !known.is_steady(cluster.settings, cluster.now) {
                 Some(Rejection::NotSteady)
             } else {

@@ -349,7 +349,7 @@ fn list_stores(
                 space: store.stats.space.map(space_to_proto),
                 drain_obstacle: String::new(),
                 loss_obstacle: String::new(),
-                starved_us: None,
+                starved_us: store.starvation.delay_us.filter(|_| is_heard),
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.addition_limit.additions_max(settings),

@@ -12,6 +12,7 @@ use super::addition_limit::AdditionLimit;
 use super::integrity::IntegrityStats;
 use super::reachability::UnreachableReport;
 use super::space::SpaceHistory;
+use super::starvation::Starvation;
 use crate::state::{Settings, StoreLifecycle, StoreRecord};
 
 /// A store as the leader knows it.
@@ -43,6 +44,8 @@ pub struct StoreView {
     pub transferred_at: Duration,
     /// Recent changes of its free space.
     pub space_history: SpaceHistory,
+    /// Its lack of processor time.
+    pub starvation: Starvation,
 }
 
 /// Maximum time that a new leader waits for stores to report their readers.
@@ -115,6 +118,8 @@ pub struct StoreStats {
     pub damaged_regions: Vec<u64>,
     /// The store's slow score: 1 is healthy, 100 is stuck, and 0 means not reported.
     pub slow_score: u64,
+    /// The median delay of its recent timers in microseconds, if it reports one.
+    pub timer_delay_us: Option<u64>,
     /// The time in milliseconds as of which a long-running reader on the store reads transactional
     /// keys.
     pub read_from_ms: Option<u64>,
@@ -241,6 +246,7 @@ impl StoreView {
             addition_limit: AdditionLimit::default(),
             transferred_at: Duration::ZERO,
             space_history: SpaceHistory::default(),
+            starvation: Starvation::default(),
         }
     }
 

@@ -18,5 +18,6 @@ pub(crate) mod regions;
 mod registration;
 mod schedule;
 pub(crate) mod store;
+mod timer_delay;
 mod tombstones;
 mod version;

@@ -13,6 +13,7 @@ use tinykv_raft::GroupId;
 
 use super::flows::{FlowBaseline, Interval};
 use super::recreation::Recreations;
+use super::timer_delay::TimerDelays;
 use super::tombstones::{self, RegistrationKeeper, TombstoneCursor};
 use super::{rebuild, version};
 use crate::context::background::task_failure;
@@ -37,7 +38,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
     let started = platform.env().wall_clock();
     let mut interval = INTERVAL.min(context.intervals.store_heartbeat_max);
     let mut baseline = FlowBaseline::default();
-    let mut slowness = Slowness::default();
+    let (mut slowness, mut delays) = (Slowness::default(), TimerDelays::default());
     let mut turn = TombstoneCursor::default();
     let mut registrations = RegistrationKeeper::new(&context);
     let mut recreations = Recreations::default();
@@ -83,7 +84,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             integrity: Some(context.integrity.stats(&context)),
             task_failure: task_failure(&context).unwrap_or_default(),
             space: Some(space_stats(platform.engine())),
-            timer_delay_us: None,
+            timer_delay_us: Some(delays.median_us()),
             snapshot_bytes: platform.stats().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
@@ -120,7 +121,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
         tokio::select! {
             biased;
             () = context.stop.requested() => {}
-            () = platform.sleep(interval) => {}
+            () = delays.sleep(platform, interval) => {}
         }
     }
 }
