@@ -17,7 +17,9 @@ mod planning;
 mod reachability;
 mod safety;
 mod scattering;
+mod space;
 mod spreading;
+mod starving;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,45 @@
+//! Stores that lack processor time.
+
+use super::*;
+
+/// Reports these timer delays twice, and returns whether store 1 is starved.
+fn report(world: &mut World, delays_ms: [u64; 3], second: u64) -> bool {
+    for (id, ms) in (1..=3).zip(delays_ms).cycle().take(6) {
+        let stats = StoreStats {
+            timer_delay_us: Some(ms * 1_000),
+            ..StoreStats::default()
+        };
+        world.view.on_store_heartbeat(
+            StoreId(id),
+            stats,
+            &world.settings,
+            NOW + Duration::from_secs(second),
+        );
+    }
+    world.view.stores[&StoreId(1)].starvation.delay_us.is_some()
+}
+
+#[test]
+fn only_a_store_that_is_far_later_than_the_others_loses_its_leaders() {
+    for (delays_ms, transfers) in [
+        ([95, 1, 2], 1),
+        ([95, 90, 80], 0),
+        ([95, 95, 1], 0),
+        ([20, 1, 1], 0),
+    ] {
+        let mut world = World::new(3, 3);
+        world.region(1, &[1, 2, 3]);
+        report(&mut world, delays_ms, 0);
+        assert_eq!(world.plan().len(), transfers, "{delays_ms:?}");
+    }
+}
+
+#[test]
+fn each_relapse_doubles_the_time_without_leaders() {
+    let mut world = World::new(3, 3);
+    let penalties = [0, 100, 200, 9_000].map(|start| {
+        assert!(report(&mut world, [95, 1, 1], start));
+        (1..).find(|later| !report(&mut world, [1; 3], start + later))
+    });
+    assert_eq!(penalties, [10, 20, 40, 10].map(Some));
+}
