@@ -22,6 +22,7 @@ use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
 use tinykv_store::context::StoreContext;
+use tinykv_store::raw::expiry;
 use tinykv_store::regions::reporting::orphans::is_orphan;
 use tinykv_store::regions::reporting::rebuild::RebuildService;
 use tinykv_store::regions::splitting::{SplitPoints, SplitReason};
@@ -271,6 +272,12 @@ impl Process for Store {
             .start(context, || Box::new(|_| ObservedMachine(StoreMachine)))?;
         let running = self.host.running.as_ref();
         self.life = running.map(|it| RunningStore::new(&self.host, it, &self.link, context));
+        if let Some(life) = &mut self.life {
+            life.runtime.spawn(expiry::run(
+                (*life.reporting).clone(),
+                Arc::clone(&self.collection.expiry),
+            ));
+        }
         context.after(CHECK_INTERVAL, self.host.id, self.host.life, Work::Report);
         if self.is_bootstrapped {
             self.join(context)

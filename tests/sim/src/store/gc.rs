@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use tinykv_lsm::{CompactionFilter, Lsm, LsmError};
+use tinykv_lsm::{CompactionFilter, DeadlineState, Lsm, LsmError};
 use tinykv_machine::apply::StoreMachine;
 use tinykv_machine::space;
 use tinykv_replica::{RegionState, StateMachine, read_pairs};
@@ -21,7 +21,7 @@ const REVISIT_ONE_IN: u64 = 8;
 /// The production filter, and the records that it has dropped since they were last checked.
 #[derive(Debug, Default)]
 pub(super) struct GcState {
-    expiry: Expiry,
+    pub(super) expiry: Arc<Expiry>,
     dropped: Mutex<Vec<(Bytes, Bytes)>>,
 }
 
@@ -34,6 +34,14 @@ impl CompactionFilter for GcState {
         }
         drops
     }
+
+    fn deadline(&self, key: &[u8], value: &[u8]) -> Option<u64> {
+        self.expiry.deadline(key, value)
+    }
+
+    fn deadline_state(&self, key: &[u8], deadline: u64) -> DeadlineState {
+        self.expiry.deadline_state(key, deadline)
+    }
 }
 
 impl Store {
@@ -43,8 +51,8 @@ impl Store {
         self.host.options.lsm.compaction_filter = Some(self.collection.clone());
     }
 
-    /// Refreshes the cutoffs once records can be obsolete, as `tinykv_store::raw::expiry::run` does in
-    /// a real process.
+    /// Refreshes the cutoffs once records can be obsolete, at other times than
+    /// `tinykv_store::raw::expiry::run` does.
     pub(super) fn refresh_gc(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
         let (_, cleared) = life.reporting.cluster.gc_watermarks();
