@@ -31,6 +31,7 @@ use super::schedule::Schedule;
 use super::trace::Trace;
 use super::transactions::RelayedCall;
 use super::units::UnitSettings;
+use crate::capacities::Capacities;
 
 /// Delay until the other side detects a broken connection.
 pub(super) const DISCONNECT_DELAY: Duration = Duration::from_millis(5);
@@ -225,6 +226,8 @@ pub(super) struct Context {
     pub(super) units: Option<UnitSettings>,
     /// Whether the stores run short of memory, and take few calls for a backlog.
     pub(super) has_tight_limits: bool,
+    /// The sizes of disks and keys, if the seed limits them.
+    pub(super) capacities: Option<Arc<Capacities>>,
     /// The watchers, if the seed has any.
     pub(super) feeds: Option<Arc<Feeds>>,
 }
@@ -249,6 +252,7 @@ impl Context {
             relayed_calls: Vec::new(),
             units: None,
             has_tight_limits: false,
+            capacities: None,
             feeds: None,
             backups: tinykv_backup::Location::in_memory(),
             identities: Identities::default(),

@@ -55,6 +55,7 @@ const MUST_HIT: &[&str] = &[
     "timestamps_drawn",
     "timestamp_after_failover",
     "peer_moved",
+    "settled_on_unequal_disks",
     "connection_broke",
     "connection_refused",
     "transfer_done",

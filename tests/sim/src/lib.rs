@@ -138,6 +138,7 @@
 //! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
 mod addresses;
+mod capacities;
 mod client;
 mod envelope;
 mod event;

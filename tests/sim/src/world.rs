@@ -20,6 +20,7 @@ mod salvage;
 mod script;
 mod search;
 mod size;
+mod space;
 mod topology;
 mod transactions;
 mod wipes;

@@ -68,6 +68,12 @@ impl Member {
         reports.all(|it| it.unreadable.is_empty()) && rules.all(|it| it != Rule::DamagedReplica)
     }
 
+    /// Returns whether this member leads, and runs no operator.
+    pub(crate) fn is_idle(&self) -> bool {
+        let leadership = self.life.as_ref().and_then(|it| it.service.leadership());
+        leadership.is_some_and(|it| it.coordinator().view().operators.is_empty())
+    }
+
     /// Checks that a leader knows the address of each peer in the group, including one that is
     /// being removed (R11).
     fn check_peers_are_known(&self) -> Result<(), String> {

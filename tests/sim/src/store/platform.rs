@@ -45,6 +45,7 @@ use super::super::runtime::{Syscall, Syscalls};
 use super::super::transactions::RelayedCall;
 use super::link::Link;
 use super::writes::Writes;
+use crate::capacities::Capacities;
 
 /// Timeout of a call to placement, after which the store switches to another member.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
@@ -71,6 +72,7 @@ pub(super) struct SimPlatform {
     pub(super) link: Arc<Link>,
     pub(super) condition: Mutex<Condition>,
     pub(super) writes: Arc<Writes>,
+    pub(super) capacities: Option<Arc<Capacities>>,
     pub(super) backups: tinykv_backup::Location,
     /// Whether some results of the pool arrive late, so that other requests overtake them.
     pub(super) has_slow_pool: bool,
@@ -412,8 +414,11 @@ impl ClusterCalls for SimPlatform {
 
     fn store_heartbeat(
         &self,
-        heartbeat: pdpb::StoreHeartbeatRequest,
+        mut heartbeat: pdpb::StoreHeartbeatRequest,
     ) -> PlacementFuture<'_, pdpb::StoreHeartbeatResponse> {
+        if let Some(capacities) = &self.capacities {
+            capacities.fill_in_store(&mut heartbeat, &self.directory);
+        }
         self.call(
             Question::StoreHeartbeat(Box::new(heartbeat)),
             |reply| match reply {
@@ -443,8 +448,12 @@ impl ClusterCalls for SimPlatform {
         Box::pin(async move {
             let member = self.link.member().ok_or_else(no_answer)?;
             let syscalls = Arc::clone(&self.syscalls);
+            let capacities = self.capacities.clone();
             let send = async move {
-                while let Some(heartbeat) = heartbeats.recv().await {
+                while let Some(mut heartbeat) = heartbeats.recv().await {
+                    if let Some(capacities) = &capacities {
+                        capacities.fill_in_region(&mut heartbeat);
+                    }
                     syscalls.push(Syscall::Notify(
                         member,
                         Question::RegionHeartbeat(heartbeat),

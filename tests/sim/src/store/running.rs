@@ -97,6 +97,7 @@ impl RunningStore {
             link: Arc::clone(link),
             condition: Mutex::default(),
             writes: Arc::default(),
+            capacities: context.capacities.clone(),
             backups: context.backups.clone(),
             has_slow_pool: context.units.is_some() || context.has_only_feeds(),
             feed_settings: context.feeds.as_ref().map(|it| it.settings),

@@ -31,6 +31,7 @@ use super::rot_drill::RotDrill;
 use super::script::Script;
 use super::size::Size;
 use super::{BOOTSTRAP_TIMEOUT, World};
+use crate::capacities::Capacities;
 
 impl World {
     pub(crate) fn new(seed: u64, setup: &Setup, keep_trace: bool) -> World {
@@ -125,12 +126,21 @@ impl World {
             safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
         };
-        let mut world = if has_units { world.with_units() } else { world };
-        world.context.has_tight_limits = focus::has_tight_limits(seed);
+        let world = if has_units { world.with_units() } else { world };
         world
+            .with_limits(seed, plot)
             .with_feeds(seed)
             .with_replica_reads(seed)
             .with_rot(rot_drill)
+    }
+
+    /// Limits the stores' memory or disks if the seed does.
+    fn with_limits(mut self, seed: u64, plot: Option<Plot>) -> World {
+        self.context.has_tight_limits = focus::has_tight_limits(seed);
+        let generate =
+            || Capacities::generate(&self.keys, self.store_ids(), &mut Prng::new(!seed)).into();
+        self.context.capacities = (plot == Some(Plot::UnequalDisks)).then(generate);
+        self
     }
 
     /// Lets the clients read at followers if the seed does. Without placement, the cluster version is too

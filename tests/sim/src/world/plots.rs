@@ -64,6 +64,8 @@ pub(super) enum Plot {
     FewerReplicas,
     /// Regions lose a majority of their replicas, or all of them.
     Loss,
+    /// Stores with unequal disks are balanced, crowded and drained.
+    UnequalDisks,
 }
 
 impl Plot {
@@ -90,6 +92,7 @@ impl Plot {
                 FewerReplicas,
                 EmptyPlacement,
                 Neighbour,
+                Plot::UnequalDisks,
             ],
             _ => return None,
         };
@@ -98,7 +101,7 @@ impl Plot {
 
     pub(super) fn resize(self, size: Size, random: &mut Prng) -> Size {
         let stores = match self {
-            Plot::Return => 5,
+            Plot::Return | Plot::UnequalDisks => 5,
             Plot::FewerReplicas | Plot::OldStore(_) => 3,
             _ => size.stores.min(5),
         };
@@ -106,12 +109,13 @@ impl Plot {
             Plot::Copies | Plot::Neighbour => 3,
             _ => 1 + 2 * random.below(2),
         };
+        let scale = if self == Plot::UnequalDisks { 3 } else { 1 };
         Size {
             stores,
             members,
-            keys_multiplier: 1,
-            first_regions: 3,
-            regions_max: 6,
+            keys_multiplier: scale as u64,
+            first_regions: 3 * scale,
+            regions_max: 6 * scale,
             ..size
         }
     }
@@ -126,6 +130,10 @@ impl Plot {
         let commands: &[&str] = match self {
             // Each region must keep its three voters until the loss.
             Plot::FewerReplicas => return vec!["transfer_leader", "split", "merge", "crash"],
+            // A manual move or transfer would exempt its region from the rules for a minute.
+            Plot::UnequalDisks => {
+                return vec!["heal", "partition", "crash", "pause", "split", "merge"];
+            }
             Plot::Commands => &COMMANDS,
             Plot::Loss => &COMMANDS[..2],
             Plot::EmptyPlacement => &["add_member"],
@@ -153,6 +161,7 @@ impl Plot {
         let rest = match self {
             Plot::Copies | Plot::Commands => self.random_steps(size, random),
             Plot::Loss => loss_steps(size, random),
+            Plot::UnequalDisks => space_steps(store, random),
             Plot::Return => vec![
                 away,
                 Remove(store),
@@ -291,4 +300,21 @@ fn loss_steps(size: &Size, random: &mut Prng) -> Vec<Step> {
     }
     steps.extend([Step::Wait(random.below(3_000)), Step::Salvage]);
     steps
+}
+
+/// Crowds one store, and drains one while the first is being relieved.
+fn space_steps(drained: usize, random: &mut Prng) -> Vec<Step> {
+    use Step::{Calm, Crowd, Resume, Settle, TryDrain, Wait};
+    // Placement cannot know of the smaller disk before the next heartbeats.
+    vec![
+        Calm,
+        Settle,
+        Crowd(random.below(5) as usize),
+        Wait(500),
+        TryDrain(drained),
+        Resume,
+        Wait(2_000),
+        Calm,
+        Settle,
+    ]
 }

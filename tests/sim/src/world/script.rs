@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tinykv_env::CrashMode;
-use tinykv_replica::{PeerRole, StoreId};
+use tinykv_replica::{PeerRole, Region, StoreId};
 
 use super::super::event::SimEvent;
 use super::super::network::{Conditions, Cut};
@@ -51,6 +51,12 @@ pub(super) enum Step {
     SetReplicas(u64),
     /// Drains a store until placement has removed it.
     Remove(usize),
+    /// Requests a drain, which may be refused or pause.
+    TryDrain(usize),
+    /// Makes a store low on space.
+    Crowd(usize),
+    /// Waits until placement moves nothing.
+    Settle,
     /// Runs `member rebuild`, which may be refused.
     TryRebuild,
     /// Runs `member rebuild` until it succeeds.
@@ -68,6 +74,8 @@ pub(super) struct Script {
     /// The time at which the first step began.
     began_at: Option<Duration>,
     is_calm: bool,
+    /// The regions, and the time since which they have not changed.
+    pub(super) unchanged: Option<(Vec<Region>, Duration)>,
     pub(super) salvage: Salvage,
 }
 
@@ -95,6 +103,7 @@ impl World {
         {
             return Err(format!("M16: member {member} serves from an older copy"));
         }
+        self.check_capacities()?;
         while let Some(step) = self.script.steps.front().copied() {
             let is_first = self.script.began_at.is_none();
             let waited = now.saturating_sub(*self.script.began_at.get_or_insert(now));
@@ -169,6 +178,9 @@ impl World {
             Step::Discard(index) => self.discard(store_id(index)),
             Step::SetReplicas(count) => return Ok(self.set_replica_count(count)),
             Step::Remove(index) => return Ok(self.remove_store(store_id(index))),
+            Step::TryDrain(index) => drop(self.remove_store(store_id(index))),
+            Step::Crowd(index) => return Ok(self.crowd(store_id(index)).is_some()),
+            Step::Settle => return self.has_settled(),
             Step::TryRebuild | Step::Rebuild => {
                 if is_first {
                     self.begin_rebuild(step == Step::Rebuild)?;
