@@ -9,12 +9,10 @@ use std::time::Duration;
 
 use tinykv_client::{Options, RawClient, WriteBatch};
 use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, scenario, skip};
-use tinykv_env::OsEnv;
+use tinykv_cluster::{Cluster, Node, Tmpfs, scenario, skip};
 use tinykv_types::commands;
 use tinykv_types::rdb::payload;
 
-use crate::tmpfs::Tmpfs;
 use crate::{TIME_LIMIT, binary, within_limit};
 
 const VALUES: [(&str, &str); 6] = [
@@ -122,11 +120,9 @@ fn every_command_has_a_row_that_fits_its_flags() {
 fn a_full_disk_refuses_only_what_adds_data() {
     let planned = Cluster::new(binary(), 1, 1).expect("a plan");
     let mut cluster = planned.with_store_arguments(&["--resp-flush=on", "--resp-cluster=on"]);
-    let disk = Tmpfs(cluster.data_dir(Node::Store(0)).to_owned());
-    std::fs::create_dir(&disk.0).expect("a directory");
-    if !disk.mount(&format!("size={DISK_BYTES},mode=700")) {
+    let Some(disk) = Tmpfs::create(cluster.data_dir(Node::Store(0)), DISK_BYTES) else {
         return skip("commands on a full disk", "mounting a tmpfs needs root");
-    }
+    };
     cluster = within_limit(scenario::start(cluster));
     within_limit(split(&cluster.placements(), &["g"], TIME_LIMIT));
     assert_served(
@@ -137,10 +133,7 @@ fn a_full_disk_refuses_only_what_adds_data() {
     let [reads, removals, additions] = [("kr", READS), ("kd", REMOVALS), ("ka", ADDITIONS)]
         .map(|(prefix, table)| prepare(&cluster, prefix, table));
 
-    let free = OsEnv::shared()
-        .available_space(&disk.0)
-        .expect("the free space");
-    assert!(disk.mount(&format!("remount,size={}", DISK_BYTES - free + LOW_BYTES)));
+    disk.leave_free(LOW_BYTES);
     within_limit(async {
         let mut polls = tokio::time::interval(Duration::from_millis(50));
         while !ask(&cluster, "set probe 1").contains("disk full") {

@@ -21,7 +21,7 @@ mod newcomer;
 mod offline;
 mod portable;
 mod security;
-mod tmpfs;
+mod space;
 mod transactions;
 mod typed;
 mod unreachable;

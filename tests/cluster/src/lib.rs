@@ -33,6 +33,7 @@ pub mod scenario;
 mod site;
 mod skip;
 pub mod tally;
+mod tmpfs;
 mod tool;
 mod usage;
 
@@ -46,6 +47,7 @@ pub use pause::pause_between_polls;
 pub use ports::free_ports;
 pub use site::{Output, Site};
 pub use skip::skip;
+pub use tmpfs::Tmpfs;
 pub use usage::Usage;
 
 /// Identifies a process of a cluster by its role and its zero-based index within that role.

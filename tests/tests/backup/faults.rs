@@ -3,10 +3,9 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use tinykv_cluster::{Cluster, scenario, skip};
+use tinykv_cluster::{Cluster, Tmpfs, scenario, skip};
 
 use super::{cluster, files, fill};
-use crate::tmpfs::Tmpfs;
 
 #[tokio::test]
 async fn each_process_is_killed_during_a_backup() {
