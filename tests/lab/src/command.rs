@@ -1,5 +1,6 @@
 //! The subcommands. Each module defines its flags in `Args` and its entry point in `main`.
 
+mod age;
 mod backups;
 #[cfg(feature = "mutants")]
 mod bank;
@@ -45,6 +46,7 @@ pub(crate) enum Command {
     Sim(sim::Args),
     #[cfg(feature = "mutants")]
     Bank(bank::Args),
+    Age(age::Args),
     Chaos(chaos::Args),
     Check(check::Args),
     Kill9(kill9::Args),
@@ -81,6 +83,7 @@ impl Command {
             Command::Sim(args) => sim::main(args),
             #[cfg(feature = "mutants")]
             Command::Bank(args) => bank::main(args),
+            Command::Age(args) => age::main(args),
             Command::Chaos(args) => chaos::main(args),
             Command::Check(args) => check::main(args),
             Command::Kill9(args) => kill9::main(args),
