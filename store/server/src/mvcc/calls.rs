@@ -300,7 +300,9 @@ impl Call for pb::ScanLockRequest {
         let version = Timestamp(self.max_version);
         // Wait for open commits, so that a response without older locks is reliable.
         let wanted = ReadKeys::Range(range.clone());
-        calls.await_commits(&to, version, &wanted).await?;
+        calls
+            .await_commits_without_history(&to, version, &wanted)
+            .await?;
         let began = move |lock: &Lock| lock.start <= version;
         let (locks, resume_key) = calls.locks(&to, range, locks_max, began).await?;
         let infos = locks.iter().map(|(key, lock)| lock_info(key, lock));

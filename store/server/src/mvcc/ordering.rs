@@ -64,7 +64,23 @@ impl MvccService {
 
     /// Registers a read at `version` and waits for the open commits that it may have to see. The
     /// reader must take its snapshot afterwards.
-    pub(crate) async fn await_commits(
+    pub(crate) fn await_commits(
+        &self,
+        to: &Destination,
+        version: Timestamp,
+        wanted: &ReadKeys,
+    ) -> impl Future<Output = Result<(), ServeError>> {
+        // Holding the history cannot help a reader that the safe point has passed.
+        if version >= self.shared.cluster.gc_watermarks().0 {
+            self.shared
+                .long_reads
+                .on_read(version, self.time(), self.shared.platform.now());
+        }
+        self.await_commits_without_history(to, version, wanted)
+    }
+
+    /// Like [`Self::await_commits`], for a caller that reads no old versions and must not hold them.
+    pub(crate) async fn await_commits_without_history(
         &self,
         to: &Destination,
         version: Timestamp,
@@ -74,8 +90,6 @@ impl MvccService {
             return Ok(());
         }
         self.check_allocated(to, version).await?;
-        let now = self.shared.platform.now();
-        self.shared.long_reads.on_read(version, self.time(), now);
         let fates = self
             .state
             .commits
