@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
@@ -68,6 +69,7 @@ impl<'a> PendingAdditions<'a> {
     /// Returns whether the store has room for a replica of the region.
     pub(super) fn fits(&self, store: StoreId, region: &RegionView) -> bool {
         self.room(store, self.purpose) >= region.stats.size_bytes.cast_signed()
+            || planted(Mutant::RoomIgnored)
     }
 
     /// Returns the reason if the store cannot take a replica of the region now.

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{Peer, StoreId};
 
 use super::additions::PendingAdditions;
@@ -23,7 +24,7 @@ const MOVES_MAX: usize = 4;
 /// Plans at most `room` moves, skipping the regions in `planned`.
 pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let mut excess = excess_bytes(cluster);
-    if excess.is_empty() {
+    if excess.is_empty() || planted(Mutant::LowStoreUnrelieved) {
         return Vec::new();
     }
     let mut regions = cluster.window_and(cluster.regions_on(|it| excess.contains_key(&it)));

@@ -151,6 +151,7 @@ impl Mutant {
             Mutant::OldPlacementServes => "M16",
             Mutant::StoresUnasked => "M14, M16",
             Mutant::UnconfirmedVoterRemoved => "M10",
+            Mutant::RoomIgnored | Mutant::LowStoreUnrelieved => "M17",
         }
     }
 }

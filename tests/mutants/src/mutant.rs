@@ -352,6 +352,10 @@ pub enum Mutant {
     ForeignClusterJoined,
     /// A leader removes a voter without checking that a majority of the others still answers.
     UnconfirmedVoterRemoved,
+    /// Placement moves a replica to a store that has no room for it.
+    RoomIgnored,
+    /// A store that is low on space keeps its replicas.
+    LowStoreUnrelieved,
 }
 
 impl Mutant {
@@ -515,6 +519,8 @@ impl Mutant {
         Mutant::SecondClusterFounded,
         Mutant::ForeignClusterJoined,
         Mutant::UnconfirmedVoterRemoved,
+        Mutant::RoomIgnored,
+        Mutant::LowStoreUnrelieved,
     ];
 
     /// Returns the mutant with this name, ignoring case.
