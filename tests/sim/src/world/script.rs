@@ -216,7 +216,7 @@ impl World {
         };
         let is_known = match (accident, target) {
             _ if !is_possible => return Ok(true),
-            (Accident::OldCopy, Target::Members) => self.is_leadership_known(),
+            (Accident::OldCopy | Accident::Empty, Target::Members) => self.is_leadership_known(),
             (Accident::OldCopy, _) => processes.iter().all(|it| self.is_copy_known_as_old(*it)),
             _ => true,
         };
