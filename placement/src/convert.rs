@@ -171,6 +171,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
     let silent = pdpb::StoreStats::default();
     let stats = heartbeat.stats.as_ref().unwrap_or(&silent);
     StoreStats {
+        time_ms: heartbeat.time_ms,
         capacity_bytes: stats.capacity,
         available_bytes: stats.available,
         used_bytes: stats.used_size,

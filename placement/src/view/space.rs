@@ -10,6 +10,9 @@ use super::{StoreStats, StoreView};
 /// Time for which a store is assumed to have the quota at which its writes failed.
 const QUOTA_MEMORY: Duration = Duration::from_secs(3600);
 
+/// Time for which a heartbeat's figures take precedence over those of one that was sent earlier.
+const REORDERING_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// The purpose of a new replica. It determines the free space that the store must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -29,6 +32,8 @@ pub struct SpaceHistory {
     arrived: [u64; 2],
     /// The used bytes at which writes failed despite free space, and the time of that failure.
     quota: Option<(u64, Duration)>,
+    /// The [`StoreStats::time_ms`] of the newest heartbeat, and the time of its arrival.
+    newest: (u64, Duration),
 }
 
 impl SpaceHistory {
@@ -36,7 +41,18 @@ impl SpaceHistory {
         self.arrived[0] += bytes;
     }
 
-    pub(super) fn on_heartbeat(&mut self, before: &StoreStats, stats: &StoreStats, now: Duration) {
+    /// Records a heartbeat. One that was overtaken gets the earlier figures, which are more recent.
+    pub(super) fn on_heartbeat(
+        &mut self,
+        before: &StoreStats,
+        stats: &mut StoreStats,
+        now: Duration,
+    ) {
+        if stats.time_ms < self.newest.0 && now < self.newest.1 + REORDERING_TIME_MAX {
+            (stats.used_bytes, stats.available_bytes) = (before.used_bytes, before.available_bytes);
+            return;
+        }
+        self.newest = (stats.time_ms, now);
         self.arrived = [0, self.arrived[0]];
         let reserve = stats.space.unwrap_or_default().reserve_bytes;
         if !stats.is_out_of_space {

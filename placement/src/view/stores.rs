@@ -87,6 +87,8 @@ impl ClusterView {
 /// The statistics that a store reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
+    /// Placement's time when the store sent them, in milliseconds; 0 if it did not know that yet.
+    pub time_ms: u64,
     /// The size of its file system in bytes; 0 if it is unknown.
     pub disk_bytes: u64,
     /// The sum of its used and its free bytes.
@@ -250,7 +252,12 @@ impl StoreView {
         }
     }
 
-    pub(super) fn on_heartbeat(&mut self, stats: StoreStats, settings: &Settings, now: Duration) {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        mut stats: StoreStats,
+        settings: &Settings,
+        now: Duration,
+    ) {
         let gap = self
             .heard_at
             .is_some_and(|heard| now.saturating_sub(heard) > settings.disconnected_after());
@@ -263,7 +270,8 @@ impl StoreView {
         if stats.snapshot_bytes > self.stats.snapshot_bytes {
             self.transferred_at = now;
         }
-        self.space_history.on_heartbeat(&self.stats, &stats, now);
+        self.space_history
+            .on_heartbeat(&self.stats, &mut stats, now);
         self.stats = stats;
     }
 

@@ -137,6 +137,23 @@ fn a_finished_move_counts_until_heartbeats_include_it() {
 }
 
 #[test]
+fn an_overtaken_heartbeat_frees_no_room() {
+    let mut world = four_stores(|_| 50, [0; 4]);
+    world.join(4, StoreLifecycle::Leaving);
+    for (time_ms, free_mib, moves) in [(2_000, 0, 0), (1_000, 150, 0), (3_000, 150, 1)] {
+        let stats = StoreStats {
+            time_ms,
+            available_bytes: RESERVE + free_mib * MIB,
+            ..world.view.stores[&StoreId(1)].stats.clone()
+        };
+        world
+            .view
+            .on_store_heartbeat(StoreId(1), stats, &world.settings, NOW);
+        assert_eq!(world.plan().len(), moves);
+    }
+}
+
+#[test]
 fn random_clusters_settle_without_filling_a_store() {
     for seed in 0..60 {
         let mut random = Prng::new(seed);
