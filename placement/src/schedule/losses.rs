@@ -35,6 +35,10 @@ pub enum LossRefusal {
     NotLost(GroupId),
     #[error("placement has not heard from store {0} yet: try again in a few seconds")]
     TooEarly(StoreId),
+    #[error(
+        "store {0} is silent, and may still serve these keys: start it, or drain it if it is lost"
+    )]
+    Unaccounted(StoreId),
     #[error("no running store can take a new region: start one")]
     NoStore,
     #[error("the cluster has changed since the plan: run the command again")]
@@ -133,6 +137,24 @@ impl Cluster<'_> {
             .map(|(id, store)| Peer::voter(PeerId(id), store))
             .collect();
         Ok(new.region)
+    }
+
+    /// Checks that every silent store is drained or named in a loss. Any other one may have a
+    /// replica of which placement does not know, such as one that `recover` has continued.
+    pub(crate) fn check_silent_stores<'l>(
+        self,
+        losses: impl Iterator<Item = &'l Loss>,
+    ) -> Result<(), LossRefusal> {
+        let named = BTreeSet::from_iter(losses.flat_map(|it| &it.silent));
+        let mut serving = self
+            .view
+            .stores
+            .iter()
+            .filter(|(_, it)| it.record.life == StoreLifecycle::Serving);
+        match serving.find(|(id, _)| self.is_silent(**id) && !named.contains(id)) {
+            Some((id, _)) => Err(LossRefusal::Unaccounted(*id)),
+            None => Ok(()),
+        }
     }
 
     /// Returns the stores that are running, and the `stopped` ones.

@@ -85,10 +85,12 @@ impl Service {
                         let loss = &losses[position.ok_or(LossRefusal::Changed)?];
                         Ok((loss.clone(), cluster.replacement(loss, first_id, &stopped)?))
                     });
-                    Ok((
-                        planned.collect::<Result<Vec<_>, _>>()?,
-                        cluster.survivors(&stopped),
-                    ))
+                    let planned = planned.collect::<Result<Vec<_>, _>>()?;
+                    // `recover` has stopped all stores, so none of them serves.
+                    if !planned.is_empty() && stopped.is_empty() {
+                        cluster.check_silent_stores(planned.iter().map(|(loss, _)| loss))?;
+                    }
+                    Ok((planned, cluster.survivors(&stopped)))
                 })
         };
         let (planned, survivors) = match planned {

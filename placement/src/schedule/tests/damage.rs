@@ -218,3 +218,20 @@ fn an_unreadable_voter_stays_if_its_data_or_its_vote_is_needed() {
         assert!(region.voters().all(|it| !cluster.may_remove(region, it.id)));
     }
 }
+
+#[test]
+fn no_keys_are_given_up_while_an_unnamed_store_is_silent() {
+    let mut world = World::new(3, 1);
+    world.silent_for(1, 60);
+    world.silent_for(2, 60);
+    let loss = Loss {
+        silent: vec![StoreId(1)],
+        ..Loss::default()
+    };
+    let check = |it: &World| {
+        Cluster::new(&it.view, &it.settings, NOW).check_silent_stores([&loss].into_iter())
+    };
+    assert_eq!(check(&world), Err(LossRefusal::Unaccounted(StoreId(2))));
+    world.join(2, StoreLifecycle::Leaving);
+    assert_eq!(check(&world), Ok(()));
+}
