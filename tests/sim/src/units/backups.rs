@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryFutureExt;
 use tinykv_backup::{Location, file};
-use tinykv_keys::Bounds;
+use tinykv_client::retry::{Access, Failure};
+use tinykv_client::wire::Ask;
+use tinykv_keys::{Bounds, KeyView};
 use tinykv_machine::probe;
 use tinykv_proto::backup::{Cursor, ExportRegionRequest, Family, File, RestoreFileRequest};
 use tinykv_types::portable::{Chunk, Element};
@@ -13,6 +16,8 @@ use tinykv_types::portable::{Chunk, Element};
 use super::Application;
 use super::commands::{KEYS, VOLATILE_KEYS};
 use super::history::Operation;
+use super::relay::BREAK_ONE_IN;
+use crate::client::Asked;
 use crate::transactions::text;
 
 /// Time limit of one call.
@@ -37,7 +42,7 @@ impl Application {
             timestamp,
             ..Default::default()
         };
-        let part = self.forward(key.into(), request, TIME_MAX).await?.part?;
+        let part = self.call_for_backup(key.into(), request).await?.part?;
         let bounds = Bounds::new(&part.start_key, &part.end_key);
         let keys = KEYS
             .iter()
@@ -74,6 +79,28 @@ impl Application {
         self.restore(holder?, key).await
     }
 
+    /// Sends a request to a raw key's leader. Its errors have the bounds of transactional keys, which must
+    /// stay out of the cache of raw routes.
+    async fn call_for_backup<R>(&self, key: Bytes, request: R) -> Option<R::Response>
+    where
+        R: Ask + Clone + Into<Asked> + Send + 'static,
+    {
+        let without_routes = |failure| match failure {
+            Failure::EpochNotMatch { .. } => Failure::EpochNotMatch {
+                current: Vec::new(),
+            },
+            other => other,
+        };
+        let attempt = move |target| {
+            self.send_copy(target, request.clone(), BREAK_ONE_IN)
+                .map_err(without_routes)
+        };
+        self.net
+            .retry(Access::Read, KeyView::Raw, key, TIME_MAX, attempt)
+            .await
+            .ok()
+    }
+
     /// Restores a collection of one chunk, and compares the result with the file.
     async fn restore(&self, file: &File, key: &'static str) -> Option<()> {
         let copy = Bytes::from(format!("t/{}", self.value()));
@@ -90,9 +117,9 @@ impl Application {
             keeps_values: self.net.chance(2),
             ..Default::default()
         };
-        self.forward(copy.clone(), request(true), TIME_MAX).await?;
+        self.call_for_backup(copy.clone(), request(true)).await?;
         let tally = self
-            .forward(copy.clone(), request(false), TIME_MAX)
+            .call_for_backup(copy.clone(), request(false))
             .await?
             .tally?;
         assert!(tally.equal == 1, "B2: {key} was restored as {tally:?}");

@@ -16,7 +16,7 @@ use super::Application;
 use crate::client::Asked;
 
 /// One in this many connections between stores breaks. A late lock blocks its keys until it is swept.
-const BREAK_ONE_IN: u64 = 60;
+pub(super) const BREAK_ONE_IN: u64 = 60;
 
 /// Time by which a sweeper has found a transaction that makes no progress.
 const SWEEP_TIME: Duration = Duration::from_millis(1_000);
