@@ -45,6 +45,8 @@ pub struct Sizes {
 struct Measurement {
     flushed: u64,
     version: u64,
+    /// Whether memtables held keys of the region.
+    has_unflushed: bool,
     contents: Contents,
 }
 
@@ -70,6 +72,14 @@ impl Sizes {
         [in_memory, in_tables.contents].into_iter().sum()
     }
 
+    /// Returns the regions that any flush may enlarge. After a split or a merge, a region's keys in
+    /// memtables were written by another group, so their flush need not advance its flushed index.
+    fn awaiting_flush(&self) -> Vec<GroupId> {
+        let known = self.known.lock();
+        let waiting = known.iter().filter(|(_, it)| it.has_unflushed);
+        waiting.map(|(group, _)| *group).collect()
+    }
+
     /// Drops the measurement of a region that is no longer led here.
     pub(crate) fn forget(&self, group: GroupId) {
         self.known.lock().remove(&group);
@@ -81,6 +91,9 @@ impl Measurement {
         Measurement {
             flushed: lsm.flushed_of(OriginId(region.id.0)),
             version: region.epoch.version,
+            has_unflushed: space::sized_ranges(region)
+                .iter()
+                .any(|it| lsm.live_in_memory(&it.start, &it.end).bytes > 0),
             contents: space::sized_ranges(region)
                 .iter()
                 .map(|it| lsm.live_in_tables(&it.start, &it.end))
@@ -101,7 +114,10 @@ pub async fn run(context: RegionsContext, split_size: u64) {
             backlog.extend(std::mem::take(&mut resized));
         }
         let mut outdated = std::mem::take(&mut *context.sizes.wanted.lock());
-        outdated.extend(flushes.take_advanced(platform.lsm()).into_keys());
+        let flushed = flushes.take_advanced(platform.lsm());
+        if !flushed.is_empty() {
+            outdated.extend(flushed.into_keys().chain(context.sizes.awaiting_flush()));
+        }
         outdated.extend(backlog.drain(backlog.len().saturating_sub(RESIZED_MAX)..));
         check_sizes(&context, outdated, split_size).await;
         tokio::select! {
@@ -227,8 +243,10 @@ mod tests {
         )
         .expect("write");
         assert_eq!(report(&region), (1, false), "in a memtable");
+        assert_eq!(sizes.awaiting_flush(), [region.id]);
         lsm.flush().expect("flush");
         assert_eq!([report(&region), report(&region)], [(1, true), (1, false)]);
+        assert!(sizes.awaiting_flush().is_empty());
         region.epoch.version += 1;
         assert_eq!(report(&region), (1, true), "split");
         sizes.forget(region.id);
