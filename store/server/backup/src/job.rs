@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Region, RetryPolicy, no_leader, with_long_timeout, with_retries};
-use crate::lock::Holder;
+use crate::lock::{Holder, after_removals};
 use crate::{ClusterSnapshot, Error, Location, manifest};
 
 const UNFINISHED: &str = "unfinished";
@@ -164,7 +164,7 @@ impl Job {
             .map(part)
             .collect();
         self.progress.lock().missing = missing;
-        with_retries(|| self.place.with_lock(Holder::Backup, self.finish())).await
+        after_removals(|| self.place.with_lock(Holder::Backup, self.finish())).await
     }
 
     /// Writes the manifest after checking that all its files are present and undamaged.

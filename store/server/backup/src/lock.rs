@@ -3,7 +3,8 @@
 //!
 //! Each side writes a lock file and then checks for one from the other side, so at least one of two
 //! contenders sees the other. A lock file expires unless it is renewed. Ages are measured by the
-//! storage's own clock.
+//! storage's own clock. A removal gives way, whereas a backup or restore keeps its lock and waits,
+//! because scheduled removals begin at times that the user cannot foresee.
 //!
 //! A removal, or the last step of a backup, aborts if its lock cannot be renewed. The long-running
 //! part of a backup or restore continues through an outage instead. If a removal deleted one of its
@@ -22,6 +23,9 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The holder gives up if it cannot renew its lock for this duration. Other processes wait twice as
 /// long.
 const LEASE: Duration = Duration::from_secs(45);
+
+/// Maximum wait for a removal. It outlasts the lock of one that has died.
+const REMOVAL_WAIT_MAX: Duration = LEASE.saturating_mul(3);
 
 /// The kind of lock holder. Backups and restores may run concurrently with each other, and removals
 /// with other removals.
@@ -50,6 +54,20 @@ impl Holder {
 
     fn new_name(self) -> String {
         format!("locks/{}{:016x}", self.prefix(), random_id())
+    }
+}
+
+/// Like [`with_retries`], but also retries while a removal holds its lock.
+pub(crate) async fn after_removals<F>(attempt: impl Fn() -> F) -> Result<(), Error>
+where
+    F: Future<Output = Result<(), Error>>,
+{
+    let deadline = Instant::now() + REMOVAL_WAIT_MAX;
+    loop {
+        match with_retries(&attempt).await {
+            Err(Error::InUse(_)) if Instant::now() < deadline => sleep(RENEW_INTERVAL / 10).await,
+            outcome => return outcome,
+        }
     }
 }
 
@@ -111,7 +129,7 @@ impl Location {
             }
         };
         let checked = async {
-            with_retries(|| self.check_free_for(holder)).await?;
+            after_removals(|| self.check_free_for(holder)).await?;
             Ok(work.await)
         };
         let outcome = tokio::select! {

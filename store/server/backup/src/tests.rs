@@ -1,4 +1,6 @@
+use std::cell::Cell;
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
@@ -72,4 +74,20 @@ async fn backups_and_removals_exclude_each_other() {
     assert!(refused.to_string().starts_with("a restore is in progress"));
     assert_eq!(place.while_reading(protected, backup()).await, Ok(Ok(())));
     assert!(place.remove(&removal).await.is_ok());
+}
+
+#[tokio::test]
+async fn backups_and_restores_wait_for_a_removal() {
+    let (place, is_removed) = (Location::in_memory(), Cell::new(false));
+    let removal = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        Ok(is_removed.replace(true))
+    };
+    let outcomes = tokio::join!(
+        biased;
+        place.with_lock(Holder::Removal, removal),
+        place.while_reading(|error| panic!("{error}"), async { is_removed.get() }),
+        place.while_writing(async { Ok(is_removed.get()) }),
+    );
+    assert_eq!(outcomes, (Ok(false), Ok(true), Ok(true)));
 }
