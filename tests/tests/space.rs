@@ -62,7 +62,7 @@ fn store_field(cluster: &Cluster, store: usize, name: &str) -> u64 {
 
 /// Returns the output of a command that may fail.
 fn output(cluster: &Cluster, command: &str) -> String {
-    String::from_utf8_lossy(&cluster.ctl(&[command]).stdout).into_owned()
+    String::from_utf8_lossy(&cluster.ctl(&Vec::from_iter(command.split(' '))).stdout).into_owned()
 }
 
 #[track_caller]
@@ -72,8 +72,10 @@ fn wait_until(cluster: &Cluster, mut is_done: impl FnMut() -> bool) {
         assert!(
             began.elapsed() < TIME_LIMIT,
             "{}\n{}",
-            output(cluster, "status"),
-            cluster.logs()
+            cluster.logs(),
+            ["status", "operator list --ended", "region list"]
+                .map(|it| output(cluster, &format!("{it} --output=table")))
+                .join("\n"),
         );
         (0..5).for_each(|_| pause_between_polls());
     }

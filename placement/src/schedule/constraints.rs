@@ -50,12 +50,18 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns a healthy voter to lead instead of `leader`, on a preferred store if possible.
+    /// Stores that would refuse the leadership, or would have to pass it on, come last.
     pub(super) fn successor(self, region: &RegionView, leader: PeerId) -> Option<Peer> {
         let healthy = region
             .voters()
             .filter(|it| it.id != leader && self.is_healthy(region, *it));
         healthy.min_by_key(|it| {
-            self.rule_of(region).is_some() && !self.is_preferred_leader(region, *it)
+            let stats = self.view.stores.get(&it.store).map(|it| &it.stats);
+            (
+                stats.is_some_and(|it| it.cannot_write() || it.is_stopping),
+                must_evict_leaders(self.view, it.store),
+                !self.is_preferred(region, it.store),
+            )
         })
     }
 

@@ -47,12 +47,11 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
                 Some(Rejection::PlacementRule)
             } else if locations.is_closer(region, peer, to) {
                 Some(Rejection::Isolation)
-            } else if cluster.is_avoided(region.region.id, to) {
-                Some(Rejection::Avoided)
             } else {
                 additions.why_refused(to, region)
             }
         };
+        let is_avoided = |store| cluster.is_avoided(region.region.id, store);
         let mut leaving = region
             .voters()
             .filter(|it| excess.get(&it.store) > Some(&0) && may_leave(cluster, region, *it));
@@ -63,11 +62,15 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
                 .filter(|(to, _)| why_unfit(peer, **to).is_none());
             Some((
                 peer,
-                fit.max_by_key(|(to, _)| additions.room(**to, Purpose::Relief))?,
+                fit.max_by_key(|(to, _)| {
+                    (!is_avoided(**to), additions.room(**to, Purpose::Relief))
+                })?,
             ))
         })?;
         let losers = loads.rejected_stores(peer.store, to, |store, count| {
-            why_unfit(peer, store).unwrap_or(Rejection::Score(count.into()))
+            why_unfit(peer, store)
+                .or(is_avoided(store).then_some(Rejection::Avoided))
+                .unwrap_or(Rejection::Score(count.into()))
         });
         let left = excess.get_mut(&peer.store)?;
         let facts = Fact::list([

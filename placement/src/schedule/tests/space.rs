@@ -92,6 +92,35 @@ fn a_low_store_sheds_only_its_excess() {
 }
 
 #[test]
+fn a_low_store_is_relieved_even_if_the_only_target_is_avoided() {
+    let mut world = four_stores(|_| 50, [9_000, 9_000, 9_000, 20]);
+    for id in 1..=40 {
+        world.view.avoid(GroupId(id), StoreId(id % 4 + 1), NOW);
+    }
+    assert_eq!(world.plan().len(), 3);
+}
+
+#[test]
+fn a_leaving_leader_is_not_succeeded_on_a_store_that_cannot_lead() {
+    let faults: [fn(&mut StoreStats); 3] = [
+        |it| it.is_out_of_space = true,
+        |it| it.stalled_ms = Some(5_000),
+        |it| it.is_stopping = true,
+    ];
+    for fault in faults {
+        for (faulty, other) in [(2, 3), (3, 2)] {
+            let mut world = World::new(3, 3);
+            world.region(1, &[1, 2, 3]);
+            world.stats(faulty, fault);
+            let region = &world.view.regions[&GroupId(1)];
+            let successor = Cluster::new(&world.view, &world.settings, NOW)
+                .successor(region, region.leader.expect("a leader").id);
+            assert_eq!(successor.map(|it| it.store), Some(StoreId(other)));
+        }
+    }
+}
+
+#[test]
 fn a_store_at_its_quota_is_relieved_and_not_filled_again() {
     let mut world = four_stores(|_| 50, [9_000; 4]);
     for is_out_of_space in [true, false] {
