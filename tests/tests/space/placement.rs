@@ -20,11 +20,17 @@ fn a_drain_needs_room_and_a_full_store_is_relieved() {
             .max_by_key(|it| store_field(&cluster, *it, "live_bytes"))
             .expect("four stores")
     };
+    let all = |field| [0, 1, 2, 3].map(|it| store_field(&cluster, it, field));
     wait_until(&cluster, || {
+        // A move that began while there was room frees space later.
+        let is_settled = all("available_bytes").iter().all(|it| *it < 129 * MIB)
+            && cluster.json("operator list") == serde_json::json!([])
+            && all("used_bytes").iter().sum::<u64>() < 19 * MIB;
         disks
             .iter()
             .for_each(|it| it.leave_free(128 * MIB + MIB / 2));
-        (0..4).all(|it| store_field(&cluster, it, "available_bytes") < 129 * MIB)
+        is_settled
+            && all("available_bytes").iter().all(|it| *it < 129 * MIB)
             && output(&cluster, "doctor").contains("is lost, the new replicas need")
     });
     let store = fullest();
