@@ -179,6 +179,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             garbage_bytes: it.garbage_bytes,
             log_bytes: it.log_bytes,
             reserve_bytes: it.reserve_bytes,
+            no_space_errors: it.no_space_errors,
         }),
         regions: stats.region_count,
         is_busy: stats.is_busy,
@@ -232,6 +233,7 @@ pub(crate) fn space_to_proto(it: SpaceStats) -> pdpb::SpaceStats {
         garbage_bytes: it.garbage_bytes,
         log_bytes: it.log_bytes,
         reserve_bytes: it.reserve_bytes,
+        no_space_errors: it.no_space_errors,
     }
 }
 

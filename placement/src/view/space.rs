@@ -50,19 +50,22 @@ impl SpaceHistory {
     ) {
         if stats.time_ms < self.newest.0 && now < self.newest.1 + REORDERING_TIME_MAX {
             (stats.used_bytes, stats.available_bytes) = (before.used_bytes, before.available_bytes);
+            stats.space = before.space;
             return;
         }
         self.newest = (stats.time_ms, now);
         self.arrived = [0, self.arrived[0]];
-        let reserve = stats.space.unwrap_or_default().reserve_bytes;
-        if !stats.is_out_of_space {
-            self.quota.take_if(|(used, at)| {
-                now > *at + QUOTA_MEMORY || stats.used_bytes > *used + reserve
-            });
-        } else if !before.is_out_of_space
-            && stats.available_bytes.min(before.available_bytes) > 2 * reserve
+        let [old, new] = [before.space, stats.space].map(Option::unwrap_or_default);
+        // `is_out_of_space` proves no quota: it lags behind the free space, and a slow log sets it too.
+        if before.space.is_some()
+            && new.no_space_errors > old.no_space_errors
+            && stats.available_bytes.min(before.available_bytes) > 2 * new.reserve_bytes
         {
             self.quota = Some((stats.used_bytes, now));
+        } else if !stats.is_out_of_space {
+            self.quota.take_if(|(used, at)| {
+                now > *at + QUOTA_MEMORY || stats.used_bytes > *used + new.reserve_bytes
+            });
         }
     }
 }

@@ -153,6 +153,8 @@ pub struct SpaceStats {
     pub log_bytes: u64,
     /// The free bytes below which the store refuses writes.
     pub reserve_bytes: u64,
+    /// The number of writes that a full disk or a quota has failed since the store's start.
+    pub no_space_errors: u64,
 }
 
 /// A store's view of the network.

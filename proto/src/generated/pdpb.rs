@@ -798,6 +798,9 @@ pub struct SpaceStats {
     /// The free bytes below which it refuses writes.
     #[prost(uint64, tag = "3")]
     pub reserve_bytes: u64,
+    /// The number of writes that a full disk or a quota has failed since its start.
+    #[prost(uint64, tag = "4")]
+    pub no_space_errors: u64,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]

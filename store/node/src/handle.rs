@@ -152,6 +152,11 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.throttle.is_out_of_space()
     }
 
+    /// Returns the number of writes that a full disk or a quota has failed since the start.
+    pub fn no_space_errors(&self) -> u64 {
+        self.inner.throttle.no_space_errors()
+    }
+
     /// Returns the error with which flushes or compactions currently fail, if any. They are
     /// retried.
     pub fn maintenance_failure(&self) -> Option<String> {

@@ -121,18 +121,22 @@ fn a_leaving_leader_is_not_succeeded_on_a_store_that_cannot_lead() {
 }
 
 #[test]
-fn a_store_at_its_quota_is_relieved_and_not_filled_again() {
-    let mut world = four_stores(|_| 50, [9_000; 4]);
-    for is_out_of_space in [true, false] {
-        let stats = StoreStats {
-            is_out_of_space,
-            ..world.view.stores[&StoreId(4)].stats.clone()
-        };
-        world
-            .view
-            .on_store_heartbeat(StoreId(4), stats, &world.settings, NOW);
+fn only_a_failed_write_reveals_a_quota_and_the_store_is_not_filled_again() {
+    for (errors, regions) in [(0, 30), (1, 27)] {
+        let mut world = four_stores(|_| 50, [9_000; 4]);
+        for is_out_of_space in [true, false] {
+            let mut stats = world.view.stores[&StoreId(4)].stats.clone();
+            stats.is_out_of_space = is_out_of_space;
+            stats.space.as_mut().expect("set").no_space_errors = errors;
+            world
+                .view
+                .on_store_heartbeat(StoreId(4), stats, &world.settings, NOW);
+        }
+        assert_eq!(
+            world.settled().view.store_counts()[&StoreId(4)].regions,
+            regions
+        );
     }
-    assert_eq!(world.settled().view.store_counts()[&StoreId(4)].regions, 27);
 }
 
 #[test]

@@ -222,6 +222,8 @@ struct Reporter {
     flushed: FlushedIndexes,
     /// The time of the last free-space check.
     space_checked: Option<Duration>,
+    /// The count of [`Throttle::no_space_errors`] at that check.
+    no_space_errors: u64,
     reports: u32,
     /// Whether there is nothing to report until the tree changes.
     is_quiet: bool,
@@ -239,6 +241,7 @@ impl Reporter {
             parts,
             flushed: FlushedIndexes::default(),
             space_checked: None,
+            no_space_errors: 0,
             reports: 0,
             is_quiet: false,
         }
@@ -274,10 +277,11 @@ impl Reporter {
         match parts.env.available_space(&parts.data_dir) {
             Ok(available) => {
                 let levels = parts.engine.lsm().statistics().levels;
+                let errors = parts.throttle.no_space_errors();
                 let is_low = self.reserve.check(Usage {
                     available,
                     stored: levels.iter().map(|level| level.bytes).sum(),
-                    hit_no_space: parts.throttle.take_no_space(),
+                    hit_no_space: std::mem::replace(&mut self.no_space_errors, errors) < errors,
                 });
                 parts.throttle.set_disk_is_low(is_low);
             }

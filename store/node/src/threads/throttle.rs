@@ -1,7 +1,7 @@
 //! The conditions under which the node accepts no entries, from its own store or from other leaders. The
 //! maintenance and log threads update them. A store slows its clients down long before these limits.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tinykv_lsm::{Pressure, PressureCause};
@@ -23,7 +23,7 @@ pub(crate) struct Throttle {
     disk_is_low: AtomicBool,
     is_out_of_space: AtomicBool,
     is_shortage_lasting: AtomicBool,
-    found_no_space: AtomicBool,
+    no_space_errors: AtomicU64,
     /// The error of the last job of each kind of maintenance thread, if that job failed.
     maintenance_failures: parking_lot::Mutex<[Option<String>; 2]>,
 }
@@ -40,7 +40,7 @@ impl Throttle {
             is_out_of_space: AtomicBool::new(false),
             maintenance_failures: parking_lot::Mutex::default(),
             is_shortage_lasting: AtomicBool::new(false),
-            found_no_space: AtomicBool::new(false),
+            no_space_errors: AtomicU64::new(0),
         }
     }
 
@@ -93,12 +93,12 @@ impl Throttle {
 
     /// Records that a write hit a full disk or quota, regardless of the reported free space.
     pub(crate) fn on_no_space(&self) {
-        self.found_no_space.store(true, Ordering::Relaxed);
+        self.no_space_errors.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether a write failed for lack of space since the last call.
-    pub(crate) fn take_no_space(&self) -> bool {
-        self.found_no_space.swap(false, Ordering::Relaxed)
+    /// Returns the number of writes that have failed for lack of space.
+    pub(crate) fn no_space_errors(&self) -> u64 {
+        self.no_space_errors.load(Ordering::Relaxed)
     }
 
     /// Returns whether writes that need space should be rejected (D8).

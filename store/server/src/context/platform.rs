@@ -147,6 +147,8 @@ pub trait LocalNode {
     fn is_shortage_lasting(&self) -> bool;
     /// Returns whether the disk has had no room for writes for some time.
     fn is_out_of_space(&self) -> bool;
+    /// Returns the number of writes that a full disk or a quota has failed since the start.
+    fn no_space_errors(&self) -> u64;
     /// Returns the reason the engine's flushes or compactions are failing, if they are.
     fn maintenance_failure(&self) -> Option<String> {
         None

@@ -366,6 +366,11 @@ impl LocalNode for SimPlatform {
         self.condition(|it| it.stalled_for)
     }
 
+    /// Placement looks only for an increase, so a stuck log counts as one error.
+    fn no_space_errors(&self) -> u64 {
+        self.is_out_of_space().into()
+    }
+
     fn is_out_of_space(&self) -> bool {
         self.condition(|it| it.is_out_of_space)
     }

@@ -214,6 +214,10 @@ impl LocalNode for NodePlatform {
         self.node.stalled_for()
     }
 
+    fn no_space_errors(&self) -> u64 {
+        self.node.no_space_errors()
+    }
+
     fn is_out_of_space(&self) -> bool {
         self.node.is_out_of_space()
     }

@@ -83,7 +83,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             network: platform.network(),
             integrity: Some(context.integrity.stats(&context)),
             task_failure: task_failure(&context).unwrap_or_default(),
-            space: Some(space_stats(platform.engine())),
+            space: Some(space_stats(platform.engine(), platform.no_space_errors())),
             timer_delay_us: Some(delays.median_us()),
             snapshot_bytes: platform.stats().snapshot_bytes,
         };
@@ -182,11 +182,12 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     interval.clamp(INTERVAL_MIN, context.intervals.store_heartbeat_max)
 }
 
-fn space_stats(engine: &Engine) -> pdpb::SpaceStats {
+fn space_stats(engine: &Engine, no_space_errors: u64) -> pdpb::SpaceStats {
     pdpb::SpaceStats {
         garbage_bytes: engine.lsm().garbage_bytes(),
         log_bytes: engine.log_reader().file_bytes(),
         reserve_bytes: DISK_RESERVE_BYTES,
+        no_space_errors,
     }
 }
 
