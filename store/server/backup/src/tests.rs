@@ -1,6 +1,5 @@
 use std::cell::Cell;
 use std::num::NonZeroUsize;
-use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
@@ -80,7 +79,8 @@ async fn backups_and_removals_exclude_each_other() {
 async fn backups_and_restores_wait_for_a_removal() {
     let (place, is_removed) = (Location::in_memory(), Cell::new(false));
     let removal = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        // Storage in memory never waits, so one turn takes the others to their check of the locks.
+        tokio::task::yield_now().await;
         Ok(is_removed.replace(true))
     };
     let outcomes = tokio::join!(
