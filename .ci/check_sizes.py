@@ -60,7 +60,8 @@ def main() -> None:
             too_large.append(name)
     print(f"{'all':20}{sum(lines.values()):8}{sum(sizes.values()):8}")
     if too_large:
-        sys.exit(f"too much machine code in {', '.join(too_large)}; see docs/profiling.md#machine-code")
+        page = "docs/contributing/profiling.md#machine-code"
+        sys.exit(f"too much machine code in {', '.join(too_large)}; see {page}")
 
 
 if __name__ == "__main__":
