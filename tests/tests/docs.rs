@@ -26,8 +26,17 @@ const LETTERS: [char; 14] = [
 
 #[test]
 fn every_id_in_a_comment_is_explained() {
-    let page = read(&top().join("docs/guarantees.md"));
-    let explained: BTreeSet<String> = page.lines().filter_map(explained_id).collect();
+    let promises = read(&top().join("docs/guarantees.md"));
+    let page = read(&top().join("docs/contributing/invariants.md"));
+    let (invariants, tests) = page
+        .split_once("\n## Tests of the promises\n")
+        .expect("the page has the section");
+    let mut explained: BTreeSet<String> = promises.lines().filter_map(explained_id).collect();
+    let tested: BTreeSet<String> = tests.lines().filter_map(explained_id).collect();
+    assert_eq!(explained, tested, "each promise lists its tests");
+    for id in invariants.lines().filter_map(explained_id) {
+        assert!(explained.insert(id.clone()), "{id} has two meanings");
+    }
     assert!(explained.len() > 50, "{explained:?}");
     let mut unknown = BTreeSet::new();
     for file in SOURCES.iter().flat_map(|folder| files(&top().join(folder))) {
@@ -46,7 +55,7 @@ fn every_id_in_a_comment_is_explained() {
             }
         }
     }
-    assert!(unknown.is_empty(), "docs/guarantees.md lacks {unknown:#?}");
+    assert!(unknown.is_empty(), "no page explains {unknown:#?}");
 }
 
 #[test]
@@ -140,8 +149,7 @@ fn the_blocking_client_has_every_documented_call() {
     assert_eq!(blocking, asynchronous);
 }
 
-/// Returns the id that a line of `docs/guarantees.md` explains, from a row's first cell or a
-/// heading.
+/// Returns the id that a line explains, from a row's first cell or a heading.
 fn explained_id(line: &str) -> Option<String> {
     let cell = line.strip_prefix("| ").and_then(|row| row.split_once(" |"));
     let heading = line.strip_prefix("### ").and_then(|it| it.split_once(':'));

@@ -1,5 +1,5 @@
 //! The invariants that must hold after every event, under any faults. The ids refer to
-//! `docs/guarantees.md`.
+//! `docs/guarantees.md` and `docs/contributing/invariants.md`.
 
 mod durable;
 mod losses;

@@ -1,10 +1,10 @@
-//! Runs each cell of the table in `docs/accidents.md` (D9).
+//! Runs each cell of the matrix of directories in `docs/contributing/invariants.md` (D9).
 
 use tinykv_cluster::resp::{Answer, Connection};
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/accidents.md");
+const PAGE: &str = include_str!("../../../docs/contributing/invariants.md");
 
 /// A process whose directory has the accidents, in its cluster.
 struct Trial {
