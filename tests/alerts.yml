@@ -57,3 +57,15 @@ tests:
         exp_samples:
           - { labels: '{alertname="TinykvBackupFailed"}', value: 1 }
           - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }
+  # A notification has the severity and the runbook.
+  - interval: 1h
+    input_series:
+      - { series: 'tinykv_disk_is_low{instance="a"}', values: 1+0x2 }
+    alert_rule_test:
+      - alertname: TinykvDiskLow
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: { instance: a, severity: critical }
+            exp_annotations:
+              summary: "the disk of a is nearly full: it refuses writes"
+              runbook: docs/troubleshooting.md#a-disk-is-full

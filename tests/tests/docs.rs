@@ -116,6 +116,32 @@ fn every_page_is_reached_from_the_readme() {
 }
 
 #[test]
+fn every_alert_has_a_severity_and_links_to_its_symptom() {
+    let rules = read(&top().join("deploy/prometheus/tinykv.rules.yml"));
+    let headings = anchors(&read(&top().join("docs/troubleshooting.md")));
+    let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
+    assert!(alerts.len() > 20, "{alerts:?}");
+    for alert in alerts {
+        let (rule, annotations) = alert.split_once("annotations:").unwrap_or_default();
+        let (_, labels) = rule.split_once("labels:").unwrap_or_default();
+        let severity = labels
+            .lines()
+            .find_map(|it| it.trim().strip_prefix("severity: "));
+        assert!(
+            matches!(severity, Some("critical" | "warning")),
+            "no severity in {alert}"
+        );
+        let heading = annotations
+            .lines()
+            .find_map(|it| it.trim().strip_prefix("runbook: docs/troubleshooting.md#"));
+        assert!(
+            heading.is_some_and(|it| headings.contains(it)),
+            "no link to an existing heading in {alert}"
+        );
+    }
+}
+
+#[test]
 fn the_changelog_begins_with_the_current_version() {
     let changelog = read(&top().join("CHANGELOG.md"));
     let mut headings = changelog.lines().filter_map(|it| it.strip_prefix("## "));
