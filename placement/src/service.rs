@@ -2,7 +2,7 @@
 //! `tinykv.placement.Placement`.
 //!
 //! Handlers only translate: they pass a request to the leader loop and the state, and convert the
-//! result into a message. Every response follows WIRE A2. It always has a header, whose error is
+//! result into a message. Every response follows WIRE 2. It always has a header, whose error is
 //! absent on success. A wrong cluster id yields FAILED_PRECONDITION, and a member that is not the
 //! leader returns UNAVAILABLE.
 
@@ -66,7 +66,7 @@ pub(crate) use zones::{lag_bytes, zones};
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Maximum time that a request waits for an election. It is just under the two-second timeout of
-/// released clients, some of which lose writes when a lookup fails (WIRE A2).
+/// released clients, some of which lose writes when a lookup fails (WIRE 2).
 const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1_900);
 
 /// Delay between two attempts to find the leader.

@@ -221,7 +221,7 @@ impl ClusterView {
     }
 
     /// Forgets the leaders on a store whose stream has ended. Its regions may have new leaders, and
-    /// clients must not be sent to it on a stale hint (WIRE A2). The store reports again on its
+    /// clients must not be sent to it on a stale hint (WIRE 2). The store reports again on its
     /// next stream.
     pub fn on_stream_ended(&mut self, store: StoreId) {
         if let Some(known) = self.stores.get_mut(&store) {

@@ -184,7 +184,7 @@ fn explained_id(line: &str) -> Option<String> {
     found.into_iter().find(|id| id == text)
 }
 
-/// Returns the ids in a text. Ids of TiKV's protocol are prefixed with `WIRE`.
+/// Returns the ids in a text. Ids of TiKV's protocol are `WIRE` and a number.
 fn ids(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut before = "";
@@ -192,7 +192,7 @@ fn ids(text: &str) -> Vec<String> {
         let digits = word.strip_prefix(LETTERS).unwrap_or_default();
         let is_id = matches!(digits.len(), 1 | 2) && digits.bytes().all(|b| b.is_ascii_digit());
         match (is_id, before) {
-            (true, "WIRE") => found.push(format!("WIRE {word}")),
+            (_, "WIRE") if !word.is_empty() => found.push(format!("WIRE {word}")),
             (true, _) => found.push(word.to_owned()),
             (false, _) => {}
         }

@@ -1,5 +1,5 @@
 //! Detects the kind of client, which determines the key encoding of region bounds in responses
-//! (WIRE A1).
+//! (WIRE 1).
 //!
 //! TinyKV's clients state their kind in metadata, and stores in the request header. For other
 //! clients, an empty key or one that is not a valid encoding indicates a raw client without a

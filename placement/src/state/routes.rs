@@ -3,7 +3,7 @@
 //! The newest description of a range wins, by epoch and never by arrival time (M8). A description
 //! is stale if either component of its region's known epoch is higher than its own, or if its
 //! version does not exceed that of another region that it overlaps. A legitimate successor always
-//! raises the version (WIRE A4). An equal version with a different id therefore comes from another
+//! raises the version (WIRE 3). An equal version with a different id therefore comes from another
 //! cluster or from the loser of a bootstrap, and is also rejected.
 
 use std::collections::BTreeMap;
