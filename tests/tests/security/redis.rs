@@ -47,11 +47,12 @@ fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
 #[test]
 fn every_command_is_in_the_access_table() {
     let page = std::fs::read_to_string(repository("docs/redis-commands.md")).expect("the page");
-    let table = page.lines().skip_while(|line| !line.starts_with("| `"));
+    let table = page.lines().skip_while(|line| !line.starts_with('|'));
     let names: Vec<&str> = table
-        .map_while(|line| line.strip_prefix("| `")?.split('`').next())
+        .take_while(|line| line.starts_with('|'))
+        .flat_map(|line| line.split('`').skip(1).step_by(2))
         .collect();
-    assert!(names.len() > 60, "{names:?}");
+    assert!(names.len() > 200, "{names:?}");
     for name in names {
         let mut sent = rows()
             .chain(super::redis_types::rows())

@@ -1,6 +1,7 @@
 //! Checks `docs/redis-commands.md` against the command table. `UPDATE_GOLDENFILES=1` regenerates
 //! it.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -11,19 +12,23 @@ const HEAD: &str = "\
 
 A store serves these commands on its Redis port (`--resp-addr`). Names, options, replies and errors
 match Redis 7.0, and Redis 7.4 for the expiry of hash fields, except for these [differences](redis-differences.md).
+`COMMAND DOCS NAME` describes a command.
 
 ";
 
 #[test]
 fn the_docs_list_every_command() {
     let mut page = HEAD.to_owned();
-    page.push_str("| command | group | what it does |\n| --- | --- | --- |\n");
+    page.push_str("| group | commands |\n| --- | --- |\n");
     let mut specs = Vec::from_iter(commands::all(Mode::Units));
     specs.sort_by_key(|spec| spec.name);
+    let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for spec in specs {
-        let summary = spec.summary.replace('|', "\\|");
-        let name = spec.name.to_ascii_uppercase();
-        writeln!(page, "| `{name}` | {} | {summary} |", spec.group).expect("a string takes all");
+        groups.entry(spec.group).or_default().push(spec.name);
+    }
+    for (group, names) in groups {
+        let names = names.join("`, `").to_ascii_uppercase();
+        writeln!(page, "| {group} | `{names}` |").expect("a string takes all");
     }
     page.push_str("\n## Not supported\n\n| feature | commands |\n| --- | --- |\n");
     for (feature, names) in missing::UNSUPPORTED_FEATURES {
