@@ -18,6 +18,9 @@ const OTHER_PAGES: [&str; 6] = [
     "store/raft/tests/PARITY.md",
 ];
 
+/// The limit for `README.md` and `docs/*.md` together, as `wc -w` counts.
+const USER_WORDS_MAX: usize = 35_000;
+
 /// The letters that ids begin with, as in `D4` and `R10`. No other word in a comment may have this
 /// form.
 const LETTERS: [char; 14] = [
@@ -113,6 +116,20 @@ fn every_page_is_reached_from_the_readme() {
             "README.md has no link to {name}"
         );
     }
+}
+
+#[test]
+fn the_pages_for_users_stay_within_their_word_limit() {
+    let (readme, docs) = (top().join("README.md"), top().join("docs"));
+    let words: usize = pages()
+        .into_iter()
+        .filter(|page| *page == readme || page.parent() == Some(docs.as_path()))
+        .map(|page| read(&page).split_whitespace().count())
+        .sum();
+    assert!(
+        words <= USER_WORDS_MAX,
+        "the pages for users have {words} words; the limit is {USER_WORDS_MAX}"
+    );
 }
 
 #[test]
