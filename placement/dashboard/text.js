@@ -15,10 +15,6 @@ export const latency = (us) => (us == null ? "–" : scaled(us, { µs: 1, ms: 1e
 
 // A key in hexadecimal, with the escapes of tinykv-ctl.
 export function key(hex) {
-  // The first regions have these bounds, as in `region list`.
-  const [, mode, id] = /^(72|78)00000([01])$/.exec(hex) ?? [];
-  if (mode) return `<${id === "1" ? "end of " : ""}${mode === "72" ? "raw" : "txn"} keyspace 0>`;
-  if (hex === "f".repeat(16)) return "<internal>";
   const characters = /[cd].[89ab].|e.(?:[89ab].){2}|f.(?:[89ab].){3}|../g;
   return hex.replace(characters, (digits) => {
     const text = new TextDecoder().decode(Uint8Array.from(digits.match(/../g), (byte) => parseInt(byte, 16)));
@@ -30,6 +26,5 @@ export function key(hex) {
 export function prefix({ start, end }) {
   let shared = 0;
   while (shared < start.length && start.slice(shared, shared + 2) === end.slice(shared, shared + 2)) shared += 2;
-  if (key(start).startsWith("<") && start.length === 8) shared = 0;
   return shared ? `${key(start.slice(0, shared))}…` : `from ${key(start) || "the first key"}`;
 }

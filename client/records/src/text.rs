@@ -168,15 +168,11 @@ pub fn format_bound(key: &[u8]) -> String {
     if key.is_empty() {
         return "-".to_owned();
     }
-    match (
-        tinykv_keys::edge_name(key),
-        tinykv_keys::memcomparable::decode(key),
-    ) {
-        (Some(name), _) => name.to_owned(),
-        (None, Some(user_key)) => {
-            format!("<txn> {}", truncate_key(&escaped(&user_key)))
-        }
-        (None, None) => truncate_key(&escaped(key)),
+    match tinykv_keys::memcomparable::decode(key) {
+        // These bounds divide raw keys as well.
+        Some(user_key) if tinykv_keys::is_bootstrap_edge(key) => escaped(&user_key),
+        Some(user_key) => format!("<txn> {}", truncate_key(&escaped(&user_key))),
+        None => truncate_key(&escaped(key)),
     }
 }
 

@@ -16,23 +16,6 @@ const EDGES: [&[u8]; 5] = [
     &[0xFF; 8],
 ];
 
-/// Display names, in the order of [`EDGES`].
-const NAMES: [&str; 5] = [
-    "<raw keyspace 0>",
-    "<end of raw keyspace 0>",
-    "<txn keyspace 0>",
-    "<end of txn keyspace 0>",
-    "<internal>",
-];
-
-/// Returns the name of a boundary that exists from bootstrap on.
-pub fn edge_name(boundary: &[u8]) -> Option<&'static str> {
-    let position = bootstrap_edges()
-        .iter()
-        .position(|edge| edge.as_bytes() == boundary)?;
-    Some(NAMES[position])
-}
-
 /// Returns the bootstrap boundaries, in order.
 pub fn bootstrap_edges() -> [RoutingKey; 5] {
     EDGES.map(RoutingKey::of_encoded)

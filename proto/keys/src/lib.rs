@@ -45,6 +45,6 @@ pub use bounds::{Bounds, KeyView, OwnedBounds};
 pub use bounds::KeyView as Asker;
 
 pub use database::Database;
-pub use edges::{bootstrap_edges, bootstrap_regions, edge_name, is_bootstrap_edge};
+pub use edges::{bootstrap_edges, bootstrap_regions, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
 pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};

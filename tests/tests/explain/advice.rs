@@ -110,7 +110,7 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
     .await;
     let table = cluster.ctl_ok(&["region", "list", "-o", "table"]);
     assert!(
-        table.contains("<raw keyspace 0>") && !table.contains("\\x"),
+        table.contains(r" r\x00\x00\x01 ") && !table.contains('<'),
         "{table}"
     );
 
