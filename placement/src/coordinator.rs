@@ -339,7 +339,9 @@ impl Coordinator {
                     ManualRequest::TransferLeader { to } => ("transfer-leader", vec![to]),
                     ManualRequest::AddPeer { to } => ("add-replica", vec![to]),
                     ManualRequest::RemovePeer { from } => ("remove-peer", vec![from]),
-                    ManualRequest::MovePeer { from, to } => ("replace-replica", vec![from, to]),
+                    ManualRequest::MovePeer { from, to } => {
+                        ("replace-replica", from.into_iter().chain(to).collect())
+                    }
                 };
                 self.record_refusal(kind, (Some(region), stores), refusal.to_string(), now);
             })?;

@@ -27,8 +27,8 @@ pub fn manual_from_proto(action: wished::Action) -> ManualRequest {
             from: StoreId(remove.store_id),
         },
         wished::Action::MovePeer(moved) => ManualRequest::MovePeer {
-            from: StoreId(moved.from_store_id),
-            to: StoreId(moved.to_store_id),
+            from: Some(StoreId(moved.from_store_id)).filter(|it| it.0 != 0),
+            to: Some(StoreId(moved.to_store_id)).filter(|it| it.0 != 0),
         },
         wished::Action::Merge(merge) => ManualRequest::Merge {
             target: GroupId(merge.target_region_id),

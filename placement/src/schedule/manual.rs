@@ -6,6 +6,7 @@
 //! change is not undone within seconds.
 
 mod merging;
+mod moving;
 mod refusal;
 
 use std::time::Duration;
@@ -59,10 +60,10 @@ pub enum ManualRequest {
     },
     /// Moves a peer to another store.
     MovePeer {
-        /// The source store.
-        from: StoreId,
-        /// The target store.
-        to: StoreId,
+        /// The source store, or `None` to choose one.
+        from: Option<StoreId>,
+        /// The target store, or `None` to choose one.
+        to: Option<StoreId>,
     },
     /// Merges the region into a neighbour.
     Merge {
@@ -103,15 +104,7 @@ pub fn decide(
             Action::AddReplica { to: *to }
         }
         ManualRequest::RemovePeer { from } => case.remove(*from)?,
-        ManualRequest::MovePeer { from, to } => {
-            let old = case.peer_on(*from)?;
-            case.check_target(*to, Some(old))?;
-            Action::ReplaceReplica {
-                old: old.id,
-                from: *from,
-                to: *to,
-            }
-        }
+        ManualRequest::MovePeer { from, to } => case.move_peer(*from, *to)?,
         ManualRequest::Merge { target } => case.merge(*target)?,
     };
     Ok(Decision {
@@ -297,6 +290,7 @@ impl RequestChecker<'_> {
         };
         let region = &self.region.region;
         if let Some(there) = region.peer_on(store) {
+            self.spare_stores()?;
             return Err(ManualRefusal::HasPeer {
                 region: region.id,
                 store,

@@ -538,10 +538,10 @@ pub struct RemovePeerFrom {
 /// Adds a peer on one store and, once it is a voter, removes the peer on another store.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MovePeer {
-    /// The source store.
+    /// The source store; 0 lets placement choose.
     #[prost(uint64, tag = "1")]
     pub from_store_id: u64,
-    /// The destination store.
+    /// The destination store; 0 lets placement choose.
     #[prost(uint64, tag = "2")]
     pub to_store_id: u64,
 }

@@ -161,6 +161,15 @@ pub enum ManualRefusal {
         /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
+    /// No store is left for another peer of the region.
+    #[error(
+        "every store has a replica of region {region} already: add a store (a playground needs \
+         --stores 4), or move only the leader with `region transfer-leader`"
+    )]
+    NoSpareStore {
+        /// The region.
+        region: GroupId,
+    },
     /// The new replica would violate the isolation level.
     #[error(
         "store {store} is too close to another replica of region {region} for isolation_level \

@@ -87,7 +87,10 @@ fn a_draining_store_gets_no_new_peers() {
         &world.view,
         &world.settings,
         GroupId(2),
-        &ManualRequest::MovePeer { from, to },
+        &ManualRequest::MovePeer {
+            from: Some(from),
+            to: Some(to),
+        },
         NOW,
     );
     let sentence = refused.expect_err("it leaves").to_string();

@@ -158,8 +158,8 @@ fn a_replica_is_not_added_if_it_would_violate_the_isolation_level() {
          store elsewhere, or change that setting (the region is on stores 1 and 3)"
     );
     let moved = ManualRequest::MovePeer {
-        from: StoreId(1),
-        to: StoreId(2),
+        from: Some(StoreId(1)),
+        to: Some(StoreId(2)),
     };
     let decided = decide(&world.view, &world.settings, GroupId(1), &moved, NOW);
     decided.expect("it takes the place of the one in its zone");

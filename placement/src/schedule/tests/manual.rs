@@ -52,8 +52,8 @@ fn remove(store: u64) -> ManualRequest {
 
 fn moved(from: u64, to: u64) -> ManualRequest {
     ManualRequest::MovePeer {
-        from: StoreId(from),
-        to: StoreId(to),
+        from: Some(StoreId(from)),
+        to: Some(StoreId(to)),
     }
 }
 
@@ -287,4 +287,44 @@ fn the_scheduler_skips_a_manually_changed_region_while_it_is_healthy() {
     assert_eq!(world.repairs(), undone, "not for ever");
     world.view.start_cooldown(GroupId(3), NOW);
     assert_eq!(world.view.cooldowns.len(), 1, "the memory is bounded");
+}
+
+#[test]
+fn a_move_chooses_the_stores_that_it_does_not_name() {
+    let request = |to: Option<u64>| ManualRequest::MovePeer {
+        from: None,
+        to: to.map(StoreId),
+    };
+    let chosen = |world: &World, to| match decide(
+        &world.view,
+        &world.settings,
+        GroupId(1),
+        &request(to),
+        NOW,
+    )
+    .map(|it| it.action)
+    {
+        Ok(Action::ReplaceReplica { from, to, .. }) => (from.0, to.0),
+        other => panic!("{other:?}"),
+    };
+    let mut world = World::new(5, 3);
+    world.region(1, &[1, 2, 3]);
+    world.region(2, &[1, 3, 4]);
+    assert_eq!(
+        chosen(&world, None),
+        (3, 5),
+        "from the fullest follower to the emptiest store"
+    );
+    world.stats(5, |it| it.is_out_of_space = true);
+    assert_eq!(chosen(&world, None), (3, 4));
+    world.set_zones("abcab");
+    assert_eq!(chosen(&world, Some(4)), (1, 4), "within a zone");
+    world.silent_for(2, 20);
+    assert_eq!(chosen(&world, Some(4)), (2, 4), "the silent peer");
+
+    let mut world = World::new(3, 3);
+    world.region(1, &[1, 2, 3]);
+    for request in [request(None), request(Some(2)), moved(1, 2), add(2)] {
+        assert!(refused(&world, request).starts_with("every store has a replica of region 1"));
+    }
 }

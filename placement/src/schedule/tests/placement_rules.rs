@@ -127,8 +127,8 @@ fn manual_requests_against_a_rule_are_refused() {
     world.region(2, &[1, 2, 3]);
     let ask = |request| decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     let shift = |from, to| ManualRequest::MovePeer {
-        from: StoreId(from),
-        to: StoreId(to),
+        from: Some(StoreId(from)),
+        to: Some(StoreId(to)),
     };
     for request in [
         ManualRequest::TransferLeader { to: StoreId(2) },

@@ -94,8 +94,8 @@ fn ask(world: &mut World, seed: &Seed) {
             1 => ManualRequest::AddPeer { to: one },
             2 => ManualRequest::RemovePeer { from: one },
             _ => ManualRequest::MovePeer {
-                from: one,
-                to: other,
+                from: Some(one),
+                to: Some(other),
             },
         };
         let id = GroupId(*region);

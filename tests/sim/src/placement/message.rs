@@ -169,8 +169,8 @@ pub(crate) fn request(region: GroupId, request: ManualRequest) -> placement::Add
             wished::Action::RemovePeer(placement::RemovePeerFrom { store_id })
         }
         ManualRequest::MovePeer { from, to } => wished::Action::MovePeer(placement::MovePeer {
-            from_store_id: from.0,
-            to_store_id: to.0,
+            from_store_id: from.map_or(0, |it| it.0),
+            to_store_id: to.map_or(0, |it| it.0),
         }),
         ManualRequest::Merge { target } => wished::Action::Merge(placement::MergeInto {
             target_region_id: target.0,

@@ -101,7 +101,7 @@ impl World {
         let from = self.context.random.pick(&held).copied();
         let to = self.context.random.pick(&free).copied();
         let request = match (self.context.random.below(4), from, to) {
-            (0 | 1, Some(from), Some(to)) => ManualRequest::MovePeer { from, to },
+            (0 | 1, Some(_), Some(_)) => ManualRequest::MovePeer { from, to },
             (2, _, Some(to)) => ManualRequest::AddPeer { to },
             (_, Some(from), _) if !is_hurt && self.script.is_empty() => {
                 ManualRequest::RemovePeer { from }
