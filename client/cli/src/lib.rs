@@ -17,6 +17,7 @@ mod playground;
 mod probes;
 mod processes;
 mod protection;
+mod region_ref;
 mod status;
 mod store_ref;
 

@@ -26,8 +26,13 @@ fn every_command_and_flag_of_every_version_is_still_there() {
                 .lines()
                 .find_map(|line| line.strip_prefix("Usage: "))
                 .unwrap_or_else(|| panic!("no usage: {help}"));
+            // These flags have become optional. The loop below still finds them.
+            let required = usage.replace(
+                "move [OPTIONS] --from <STORE> --to <STORE>",
+                "move [OPTIONS]",
+            );
             assert!(
-                arguments(now).starts_with(&arguments(usage)),
+                arguments(now).starts_with(&arguments(&required)),
                 "{command}: `{usage}` became `{now}`"
             );
             for flag in flags.split(' ') {

@@ -49,13 +49,21 @@ pub(crate) fn banner(
             "split its region",
             format!("{ctl} region split greeting --wait"),
         ),
+    ];
+    if planned.iter().filter(|it| it.role == Role::Store).count() > 3 {
+        lines.push((
+            "move a replica of it",
+            format!("{ctl} region move greeting --wait"),
+        ));
+    }
+    lines.extend([
         ("stores", format!("{ctl} store list")),
         ("members of placement", format!("{ctl} member list")),
         (
             "metrics of placement",
             format!("curl{files} {scheme}://{placement}/metrics"),
         ),
-    ];
+    ]);
     let port = first(Role::Store).and_then(|store| store.resp_address.as_deref());
     if let Some((_, port)) = port.and_then(|address| address.rsplit_once(':')) {
         lines.push((

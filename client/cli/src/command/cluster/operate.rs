@@ -15,6 +15,7 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output;
 use tinykv_keys::RoutingKey;
+use tinykv_placement::view::StoreState;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{
@@ -25,7 +26,8 @@ use tokio::time::{Instant, sleep};
 
 use super::operator;
 use super::simulate::{Change, forecast};
-use crate::status::{Operator, Region, overview_with_regions};
+use crate::region_ref::RegionRef;
+use crate::status::{Operator, Peer, Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
 /// Polling interval for an operator's state.
@@ -34,13 +36,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time to wait for another operator on the region, such as a leader transfer for balance.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// Maximum time to wait for the resulting regions' leaders to report all their replicas.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// The target region, selected by id or by key.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct RegionSelector {
-    /// Region id
+    /// Region id, or a key in the region; digits alone are an id
     #[arg(value_name = "REGION")]
-    id: Option<u64>,
+    id: Option<RegionRef>,
     /// The region that holds this key, in the format of --format
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
@@ -80,12 +85,12 @@ pub(crate) struct Split {
 The peers of SOURCE move to the stores of TARGET first. Then TARGET takes over the keys, and SOURCE no \
 longer exists. Both regions stay available, except SOURCE for a moment at the end.")]
 pub(crate) struct Merge {
-    /// Region that ceases to exist
+    /// Region that ceases to exist: its id, or a key in it
     #[arg(value_name = "SOURCE")]
-    source: u64,
+    source: RegionRef,
     /// Adjacent region that takes over its keys
     #[arg(value_name = "TARGET")]
-    target: u64,
+    target: RegionRef,
     #[command(flatten)]
     waiting: WaitArgs,
 }
@@ -119,12 +124,12 @@ pub(crate) struct PeerArgs {
 pub(crate) struct Move {
     #[command(flatten)]
     which: RegionSelector,
-    /// Store to move the peer from
-    #[arg(long, value_name = "STORE")]
-    from: StoreRef,
-    /// Store to move the peer to
-    #[arg(long, value_name = "STORE")]
-    to: StoreRef,
+    /// Store to move the peer from, by id or address [default: placement chooses]
+    #[arg(long, value_name = "STORE", value_parser = StoreRef::parse_nonzero)]
+    from: Option<StoreRef>,
+    /// Store to move the peer to, by id or address [default: placement chooses]
+    #[arg(long, value_name = "STORE", value_parser = StoreRef::parse_nonzero)]
+    to: Option<StoreRef>,
     #[command(flatten)]
     waiting: WaitArgs,
 }
@@ -178,9 +183,9 @@ async fn group_by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Byte
 
 impl Merge {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let target_region_id = self.target;
+        let target_region_id = self.target.id(global).await?;
         let request = AddOperatorRequest {
-            region_id: self.source,
+            region_id: self.source.id(global).await?,
             action: Some(Action::Merge(MergeInto { target_region_id })),
             ..AddOperatorRequest::default()
         };
@@ -212,9 +217,13 @@ impl PeerArgs {
 
 impl Move {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let id = async |store: Option<StoreRef>| match store {
+            Some(store) => store.id(global).await,
+            None => Ok(0),
+        };
         let action = Action::MovePeer(MovePeer {
-            from_store_id: self.from.id(global).await?,
-            to_store_id: self.to.id(global).await?,
+            from_store_id: id(self.from).await?,
+            to_store_id: id(self.to).await?,
         });
         self.which.submit(global, action, self.waiting).await
     }
@@ -227,13 +236,10 @@ impl RegionSelector {
         action: Action,
         waiting: WaitArgs,
     ) -> Result<(), Failure> {
-        let region_id = match (self.id, self.key) {
-            (Some(id), _) => id,
-            (None, key) => {
-                let key = global.parse_key(&key.unwrap_or_default())?;
-                global.raw_client().locate(key).await?.route.region.0
-            }
-        };
+        let region = self
+            .id
+            .unwrap_or(RegionRef::Key(self.key.unwrap_or_default()));
+        let region_id = region.id(global).await?;
         let request = AddOperatorRequest {
             region_id,
             action: Some(action),
@@ -279,18 +285,12 @@ async fn submit(
             ended.id, ended.kind, ended.region_id, ended.state, ended.outcome
         )));
     }
-    let mut regions = overview_with_regions(&link).await?.region_list;
     let (id, parts) = match &request.action {
         Some(Action::Split(split)) => (ended.region_id, split.keys.len().max(1) + 1),
         Some(Action::Merge(merge)) => (merge.target_region_id, 1),
         _ => (ended.region_id, 1),
     };
-    let first = regions
-        .iter()
-        .position(|region| region.id == id)
-        .unwrap_or(regions.len());
-    regions.drain(..first);
-    regions.truncate(parts);
+    let regions = resulting_regions(&link, id, parts).await?;
     let sentence = describe_result(&ended, &request.action, &regions);
     let done = OperatorResult {
         operator: &ended,
@@ -298,6 +298,34 @@ async fn submit(
     };
     global.show(&done, &sentence);
     Ok(())
+}
+
+/// Returns `count` regions from region `id` on, once their voters on running stores have caught up.
+async fn resulting_regions(link: &Link, id: u64, count: usize) -> Result<Vec<Region>, Failure> {
+    let until = Instant::now() + REPORT_WAIT_MAX;
+    loop {
+        let overview = overview_with_regions(link).await?;
+        let regions = overview
+            .region_list
+            .into_iter()
+            .skip_while(|it| it.id != id);
+        let regions = Vec::from_iter(regions.take(count));
+        let is_running = |peer: &Peer| {
+            overview
+                .stores
+                .iter()
+                .any(|it| it.id == peer.store_id && StoreState::from_name(&it.state).is_running())
+        };
+        let is_reported = |region: &Region| {
+            let mut awaited = region.peers.iter().filter(|it| is_running(it));
+            region.leader.is_some()
+                && awaited.all(|it| it.role == "learner" || !region.pending_peers.contains(&it.id))
+        };
+        if regions.iter().all(is_reported) || Instant::now() >= until {
+            return Ok(regions);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Waits for an operator to finish, printing each step as it starts.

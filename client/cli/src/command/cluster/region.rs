@@ -8,6 +8,7 @@ use tinykv_keys::Bounds;
 use tinykv_records::text;
 
 use super::{keep, operate, scatter};
+use crate::region_ref::RegionRef;
 use crate::status::{Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
@@ -17,8 +18,8 @@ pub(crate) enum RegionCommand {
     List(List),
     /// Show one region
     Show {
-        /// Region id
-        id: u64,
+        /// Region id, or a key in the region
+        id: RegionRef,
     },
     /// List the busiest regions, by recent reads and writes
     Hot(Hot),
@@ -87,6 +88,7 @@ impl RegionCommand {
         match self {
             RegionCommand::List(list) => list.run(global).await,
             RegionCommand::Show { id } => {
+                let id = id.id(global).await?;
                 let regions = overview_with_regions(&global.link()).await?.region_list;
                 let region = regions
                     .iter()

@@ -6,6 +6,7 @@ use tinykv_console::output::{self, Output, format_duration, format_size};
 use tinykv_proto::explain::{Decision, Explanation};
 use tinykv_proto::placement::{ExplainRequest, explain_request};
 
+use crate::region_ref::RegionRef;
 use crate::store_ref::StoreRef;
 
 #[derive(Debug, clap::Args)]
@@ -21,8 +22,8 @@ pub(crate) struct Explain {
 enum Subject {
     /// Show what a region needs, and the scheduler's decisions and refusals for it
     Region {
-        /// Region id
-        id: u64,
+        /// Region id, or a key in the region
+        id: RegionRef,
     },
     /// Show how a store's load compares with the others, and the moves to and from it
     Store {
@@ -45,7 +46,7 @@ pub(crate) enum SchedulerCommand {
 impl Explain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let subject = Some(match self.subject {
-            Subject::Region { id } => explain_request::Subject::RegionId(id),
+            Subject::Region { id } => explain_request::Subject::RegionId(id.id(global).await?),
             Subject::Store { id } => explain_request::Subject::StoreId(id.id(global).await?),
             Subject::Operator { id } => explain_request::Subject::OperatorId(id),
         });

@@ -11,20 +11,22 @@ use tinykv_proto::explain::TimelineRequest;
 use tinykv_proto::explain::process_client::ProcessClient;
 
 use crate::processes::{self, Process};
+use crate::region_ref::RegionRef;
 use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum TimelineCommand {
     /// Show elections, epochs, refusals and snapshots, oldest first
     Region {
-        /// Region id
-        id: u64,
+        /// Region id, or a key in the region
+        id: RegionRef,
     },
 }
 
 impl TimelineCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let TimelineCommand::Region { id } = self;
+        let id = id.id(global).await?;
         let all = processes::list_all(
             &fetch_overview(&global.link()).await?,
             &global.credentials,
