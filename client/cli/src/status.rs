@@ -215,7 +215,22 @@ pub(crate) async fn fetch_overview(link: &Link) -> Result<Overview, Failure> {
 
 /// Like [`fetch_overview`], but includes the regions in key order.
 pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failure> {
-    Ok(Overview::of(&request_overview(link, true).await?))
+    let (mut answer, mut start_key) = (request_overview(link, true).await?, Bytes::new());
+    while let Some(last) = answer.regions.last().and_then(|it| it.region.as_ref())
+        && last.end_key > start_key
+        && (answer.regions.len() as u64) < answer.regions_total
+    {
+        start_key = last.end_key.clone();
+        let request = OverviewRequest {
+            with_regions: true,
+            start_key: start_key.clone(),
+            ..OverviewRequest::default()
+        };
+        answer
+            .regions
+            .extend(link.call_until_answered(request).await?.regions);
+    }
+    Ok(Overview::of(&answer))
 }
 
 pub(crate) async fn request_overview(
