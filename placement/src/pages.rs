@@ -24,7 +24,7 @@ use crate::collection::physical_ms;
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
 use crate::schedule::ClusterModel;
-use crate::service::{Service, count_complete, count_stores, lag_bytes, refused_stores, zones};
+use crate::service::{Service, count_regions, count_stores, lag_bytes, refused_stores, zones};
 use crate::state::{Settings, StoreRecord};
 use crate::view::StoreState;
 
@@ -135,11 +135,6 @@ impl Collector for Metrics {
                 view.regions.len(),
             ),
             (
-                "tinykv_placement_regions_complete",
-                "Regions with all their wanted replicas, caught up.",
-                count_complete(view, settings, now),
-            ),
-            (
                 "tinykv_placement_stores",
                 "Stores that joined.",
                 view.stores.len(),
@@ -172,6 +167,7 @@ impl Collector for Metrics {
         ] {
             gauge(name, help, value as u64)?;
         }
+        encode_regions(&mut gauge, view, settings, now)?;
         let backups = state.backups();
         gauge(
             "tinykv_backup_interval_seconds",
@@ -201,6 +197,30 @@ impl Collector for Metrics {
         encode_collection(&mut encoder, state.history().safe_point, delays)?;
         encode_network(&mut encoder, view, settings)
     }
+}
+
+fn encode_regions(
+    gauge: &mut impl FnMut(&str, &str, u64) -> std::fmt::Result,
+    view: &ClusterModel,
+    settings: &Settings,
+    now: std::time::Duration,
+) -> std::fmt::Result {
+    let (complete, health) = count_regions(view, settings, now);
+    gauge(
+        "tinykv_placement_regions_complete",
+        "Regions with all their wanted replicas, caught up.",
+        complete,
+    )?;
+    gauge(
+        "tinykv_placement_regions_degraded",
+        "Regions that serve with fewer replicas.",
+        health.degraded,
+    )?;
+    gauge(
+        "tinykv_placement_regions_unavailable",
+        "Regions that lack a majority, a leader or space for writes.",
+        health.unavailable,
+    )
 }
 
 fn encode_collection(

@@ -59,7 +59,7 @@ use crate::state::Refusal;
 use client_kind::ClientKinds;
 
 pub(crate) use explain::refused_stores;
-pub(crate) use overview::{count_complete, count_stores};
+pub(crate) use overview::{count_regions, count_stores};
 pub(crate) use zones::{lag_bytes, zones};
 
 /// A stream of responses.

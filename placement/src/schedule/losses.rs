@@ -209,7 +209,7 @@ impl Cluster<'_> {
         parts.map(loss).collect()
     }
 
-    fn is_silent(self, store: StoreId) -> bool {
+    pub(super) fn is_silent(self, store: StoreId) -> bool {
         !matches!(
             self.state(store),
             StoreState::Up | StoreState::Offline | StoreState::Joined

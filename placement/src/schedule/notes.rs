@@ -6,25 +6,25 @@ use super::heat::HotThreshold;
 use super::store_bytes::to_mib;
 use super::store_loads::StoreLoads;
 use super::{Cluster, backlog, blocked_repairs, eviction_blockers};
+use super::{Health, Outage};
 use crate::state::{PlacementRule, StoreLifecycle};
 use crate::view::{Purpose, RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
     pub(crate) fn region_notes(self, region: &RegionView) -> Vec<String> {
         let (id, wanted) = (region.region.id, self.view.voters_wanted(region));
-        let healthy = region
-            .voters()
-            .filter(|peer| self.is_healthy(region, *peer))
-            .count();
-        let mut notes = vec![match region.leader {
-            Some(leader) => format!(
-                "region {id} has {healthy} of {wanted} healthy voters, and store {} leads it",
-                leader.store
-            ),
-            None => format!(
-                "region {id} has no known leader, so no rule can change it: see `timeline region {id}`"
-            ),
-        }];
+        let mut notes = vec![
+            self.diagnosis(region),
+            match region.leader {
+                Some(leader) if self.health(region) == Health::Unavailable(Outage::NoMajority) => {
+                    format!("store {} led it last", leader.store)
+                }
+                Some(leader) => format!("store {} leads it", leader.store),
+                None => {
+                    format!("no rule can change it without a leader: see `timeline region {id}`")
+                }
+            },
+        ];
         notes.extend(self.rule_of(region).map(|it| {
             format!(
                 "it follows {}: {}",
@@ -35,19 +35,11 @@ impl Cluster<'_> {
                 }
             )
         }));
-        for peer in region
-            .voters()
-            .filter(|peer| !self.is_healthy(region, *peer))
-        {
-            let why = match self.state(peer.store) {
-                _ if self.is_damaged(region, peer) => "is damaged".to_owned(),
-                StoreState::Up | StoreState::Offline => "is behind its leader".to_owned(),
-                state => format!(
-                    "is {state}; peers are replaced after {} s of silence",
-                    self.settings.down_after().as_secs()
-                ),
-            };
-            notes.push(format!("its peer on store {} {why}", peer.store));
+        if !self.lacks_majority(region) && region.voters().any(|it| self.is_silent(it.store)) {
+            notes.push(format!(
+                "peers are replaced after {} s of silence",
+                self.settings.down_after().as_secs()
+            ));
         }
         notes.extend(
             blocked_repairs(self, [region].into_iter())
@@ -100,6 +92,12 @@ impl Cluster<'_> {
     pub(crate) fn store_notes(self, store: &StoreView) -> Vec<String> {
         let id = store.record.id;
         let mut notes = vec![format!("store {id} is {}", self.state(id))];
+        if matches!(self.state(id), StoreState::Disconnected | StoreState::Down) {
+            notes.extend(self.silent_store_notes(store));
+            if store.record.life == StoreLifecycle::Serving {
+                return notes;
+            }
+        }
         notes.push(balance_note(
             &StoreLoads::new(self, |held| held.regions),
             id,
@@ -134,18 +132,34 @@ impl Cluster<'_> {
         notes
     }
 
-    /// Returns whether at most half of a region's voters still vote and are on live stores.
-    pub(crate) fn lacks_majority(self, region: &RegionView) -> bool {
-        let is_heard = |store| {
-            matches!(
-                self.state(store),
-                StoreState::Up | StoreState::Offline | StoreState::Joined
-            )
-        };
-        let heard = region
-            .voters()
-            .filter(|peer| is_heard(peer.store) && !self.is_stopped(region, *peer));
-        2 * heard.count() <= region.voters().count()
+    /// Returns the effect of a store's silence, and the remedies.
+    fn silent_store_notes(self, store: &StoreView) -> [String; 3] {
+        let (id, address) = (store.record.id, &store.record.address);
+        let regions = || self.view.regions.on_store(id);
+        let unavailable = regions()
+            .filter(|it| matches!(self.health(it), Health::Unavailable(_)))
+            .count();
+        [
+            match unavailable {
+                0 => "all its keys are served by other stores".to_owned(),
+                _ => format!(
+                    "{unavailable} of its {} regions are unavailable",
+                    regions().count()
+                ),
+            },
+            format!(
+                "check its machine and its log, and start it again at {address} with its data directory"
+            ),
+            if regions().any(|it| self.lacks_majority(it)) {
+                "if it is lost, start the other silent stores; `status` then gives the next step"
+                    .to_owned()
+            } else {
+                format!(
+                    "if it is lost, its replicas are rebuilt on spare stores after {} s of silence, or at once after `store drain {id}`",
+                    self.settings.down_after().as_secs()
+                )
+            },
+        ]
     }
 }
 

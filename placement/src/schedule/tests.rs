@@ -6,6 +6,7 @@ mod draining;
 mod evicting;
 mod exchanging;
 mod forecasts;
+mod health;
 mod heat;
 mod isolation;
 mod large;

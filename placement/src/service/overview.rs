@@ -18,7 +18,7 @@ use crate::convert::{
 };
 use crate::monitor::Monitor;
 use crate::readiness::VersionReadiness;
-use crate::schedule::{Cluster, ClusterModel};
+use crate::schedule::{Cluster, ClusterModel, Health, Outage};
 use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 use crate::view::{Purpose, RegionView, StoreState};
 
@@ -69,6 +69,7 @@ impl placement::placement_server::Placement for Service {
         for (status, store) in stores.iter_mut().zip(view.stores.values()) {
             add_obstacles(status, cluster, &store.record, &request);
         }
+        let (regions_complete, health) = count_regions(view, state.settings(), now);
         Ok(Response::new(placement::OverviewResponse {
             header: Some(header),
             settings: Some(settings(&state)),
@@ -77,7 +78,8 @@ impl placement::placement_server::Placement for Service {
             stores,
             regions,
             regions_total: view.regions.len() as u64,
-            regions_complete: count_complete(view, state.settings(), now) as u64,
+            regions_complete,
+            health: Some(health),
             regions_without_majority: without_majority.len() as u64,
             regions_lost: without_majority
                 .iter()
@@ -244,37 +246,28 @@ impl placement::placement_server::Placement for Service {
     }
 }
 
-/// Counts the regions that have all their configured voters and no unfinished replicas.
-pub(crate) fn count_complete(view: &ClusterModel, settings: &Settings, now: Duration) -> usize {
-    view.regions
-        .values()
-        .filter(|region| is_complete(view, region, settings, now))
-        .count()
-}
-
-/// Returns whether the region has all its configured voters, and a leader has reported them as
-/// caught up and responsive during this leadership.
-fn is_complete(
+/// Returns the number of complete regions, and the numbers of regions by health.
+pub(crate) fn count_regions(
     view: &ClusterModel,
-    region: &RegionView,
     settings: &Settings,
     now: Duration,
-) -> bool {
-    // The leader of an idle region does not notice that a store is gone.
-    let is_lost = |store| {
-        matches!(
-            view.store_state(store, settings, now),
-            StoreState::Disconnected | StoreState::Down
-        )
-    };
-    let current = region
-        .voters()
-        .filter(|peer| region.is_caught_up(peer.id) && !is_lost(peer.store))
-        .count();
-    region.leader.is_some()
-        && !region.is_joint()
-        && region.learners().next().is_none()
-        && current >= view.voters_wanted(region) as usize
+) -> (u64, placement::HealthCounts) {
+    let cluster = Cluster::new(view, settings, now);
+    let (mut complete, mut counts) = (0, placement::HealthCounts::default());
+    for region in view.regions.values() {
+        let is_complete = cluster.is_complete(region);
+        complete += u64::from(is_complete);
+        match cluster.health(region) {
+            Health::Healthy => counts.moving += u64::from(!is_complete),
+            Health::Degraded => counts.degraded += 1,
+            Health::Unavailable(outage) => {
+                counts.unavailable += 1;
+                counts.leaderless += u64::from(outage == Outage::NoLeader);
+                counts.read_only += u64::from(outage == Outage::DisksFull);
+            }
+        }
+    }
+    (complete, counts)
 }
 
 fn settings(state: &State) -> placement::Settings {
@@ -408,8 +401,9 @@ fn list_regions(
                 pending_peers: known.map(pending_to_proto).unwrap_or_default(),
                 approximate_size: known.map_or(0, |known| known.stats.size_bytes),
                 approximate_keys: known.map_or(0, |known| known.stats.keys),
-                complete: known
-                    .is_some_and(|known| is_complete(view, known, state.settings(), now)),
+                complete: known.is_some_and(|known| cluster.is_complete(known)),
+                state: known.map_or("", |it| cluster.health(it).name()).to_owned(),
+                cause: known.map(|it| cluster.cause(it)).unwrap_or_default(),
                 is_unavailable: known
                     .is_some_and(|it| cluster.lacks_majority(it) || cluster.is_lost(it)),
                 read_bytes_per_s: flow.read.bytes,

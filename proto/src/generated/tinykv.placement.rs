@@ -697,6 +697,28 @@ pub struct OverviewResponse {
     /// The causes that keep old versions beyond `gc_life_ms`, longest delay first.
     #[prost(message, repeated, tag = "20")]
     pub collection_delays: ::prost::alloc::vec::Vec<CollectionDelay>,
+    /// The regions by health. An older release omits it.
+    #[prost(message, optional, tag = "21")]
+    pub health: ::core::option::Option<HealthCounts>,
+}
+/// Numbers of regions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthCounts {
+    /// Regions that serve with fewer replicas.
+    #[prost(uint64, tag = "1")]
+    pub degraded: u64,
+    /// Regions that do not serve, for any reason.
+    #[prost(uint64, tag = "2")]
+    pub unavailable: u64,
+    /// Unavailable regions that have a majority, but no leader yet.
+    #[prost(uint64, tag = "3")]
+    pub leaderless: u64,
+    /// Unavailable regions that still serve reads.
+    #[prost(uint64, tag = "4")]
+    pub read_only: u64,
+    /// Healthy regions that are incomplete, because a replica or the leader is moving.
+    #[prost(uint64, tag = "5")]
+    pub moving: u64,
 }
 /// A cause that holds back the collection of old versions.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -915,6 +937,12 @@ pub struct RegionStatus {
     /// Whether it has no majority, or only damaged replicas.
     #[prost(bool, tag = "12")]
     pub is_unavailable: bool,
+    /// `healthy`, `degraded` or `unavailable`. An older release omits it.
+    #[prost(string, tag = "13")]
+    pub state: ::prost::alloc::string::String,
+    /// The reason why it is not healthy.
+    #[prost(string, tag = "14")]
+    pub cause: ::prost::alloc::string::String,
 }
 /// The status of an operator: a sequence of scheduling steps on one region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
