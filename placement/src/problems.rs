@@ -1,6 +1,7 @@
 //! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
 mod kind;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,6 +16,7 @@ use crate::rules::RuleSummary;
 use crate::view::StoreState;
 
 pub use kind::ProblemKind;
+pub use verdict::Verdict;
 
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
 /// store takes five seconds to consider its disk healthy again.
@@ -112,7 +114,6 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             "store list",
         ));
     }
-    let first_of_stores = problems.len();
     for status in overview
         .stores
         .iter()
@@ -131,23 +132,26 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         problems.extend(starvation_problem(status));
         problems.extend(drain_problem(status));
     }
-    let may_serve = probes.is_empty() || problems.iter().any(|it| it.kind == ProblemKind::Unheard);
-    problems.extend(unserved_problems(overview, may_serve));
-    let incomplete = total.saturating_sub(overview.regions_complete);
-    if let count @ 1.. = incomplete.saturating_sub(overview.regions_without_majority) {
-        let text = format!("{count} of {total} regions lack a leader or some of their replicas");
-        let silent = overview.stores.iter().filter(|it| is_silent(it));
-        let is_explained = count <= silent.map(|it| u64::from(it.regions)).sum();
-        let mut of_stores = problems[first_of_stores..].iter_mut();
-        match of_stores.find(|it| is_explained && it.kind == ProblemKind::Silent) {
-            // Report a dead store and its consequences as one problem.
-            Some(cause) => cause.text = format!("{}; {text}", cause.text),
-            None => problems.push(Problem::new(
-                ProblemKind::Replicas,
-                text,
-                "region list --incomplete",
-            )),
-        }
+    // A dead store is the cause of the others' problems, so it comes first.
+    problems.sort_by_key(|it| it.kind != ProblemKind::Silent);
+    let is_unheard = problems.iter().any(|it| it.kind == ProblemKind::Unheard);
+    problems.extend(unserved_problems(overview, probes, is_unheard));
+    let accounted = overview.regions_complete
+        + overview.regions_without_majority
+        + verdict::health_counts(overview).moving;
+    let count = total.saturating_sub(accounted);
+    let silent = overview.stores.iter().filter(|it| is_silent(it));
+    if count > silent.map(|it| u64::from(it.regions)).sum() || (count > 0 && problems.is_empty()) {
+        let awaited = match verdict::health_counts(overview).leaderless {
+            0 => "replicas",
+            _ => "an election or for replicas",
+        };
+        let text = format!("{count} of {total} regions are waiting for {awaited}");
+        problems.push(Problem::new(
+            ProblemKind::Replicas,
+            text,
+            "region list --incomplete",
+        ));
     }
     problems.extend(data_problems(overview));
     for rule in RuleSummary::all(overview)
@@ -174,12 +178,17 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     problems
 }
 
-/// Returns the problems of keys that no leader can serve. `may_serve` says that the silent stores may
-/// still run. The remedies discard replicas, so placement's view alone is never enough to suggest them.
-fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Problem> {
+/// Returns the problems of keys that no leader can serve. `is_unheard` says that a silent store
+/// still runs. The remedies discard replicas, so placement's view alone is never enough to suggest them.
+fn unserved_problems(
+    overview: &OverviewResponse,
+    probes: &Probes,
+    is_unheard: bool,
+) -> Vec<Problem> {
     let (total, mut problems) = (overview.regions_total, Vec::new());
     // Only a running store can take an empty region.
-    let can_give_up = !may_serve
+    let can_give_up = !is_unheard
+        && !probes.is_empty()
         && overview
             .stores
             .iter()
@@ -190,9 +199,12 @@ fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Proble
         0
     };
     if let count @ 1.. = overview.regions_without_majority.saturating_sub(lost) {
-        problems.push(if may_serve {
+        problems.push(if is_unheard {
             let text = format!("placement hears from at most half of the replicas of {count} of {total} regions");
             Problem::new(ProblemKind::Majority, text, "doctor")
+        } else if probes.is_empty() {
+            let text = format!("{count} of {total} regions have no majority: start their stores, or restore their links to placement");
+            Problem::new(ProblemKind::Majority, text, "status")
         } else {
             let text = format!("{count} of {total} regions have no majority: start their stores, or recover if those are lost; `region give-up ID` replaces one that cannot be recovered");
             Problem::new(ProblemKind::Majority, text, "recover --help")
@@ -389,7 +401,9 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             return vec![Problem::about(ProblemKind::Unheard, id, text, "doctor")];
         }
         let text = format!("store {id} ({address}) is {}: {silence}", status.state);
-        let arguments = if status.is_needed {
+        let arguments = if status.regions_without_majority > 0 {
+            format!("explain store {id}  # start it again")
+        } else if status.is_needed {
             format!("explain store {id}  # start it again, or add a store to replace it")
         } else {
             format!("store drain {id}  # only if it cannot be started again")

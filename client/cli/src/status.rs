@@ -10,11 +10,12 @@ use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::output::format_duration;
+use tinykv_console::output::{Output, print_note};
 use tinykv_console::profile::address_from_url;
 use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
-use tinykv_placement::problems::{self, Probe, Probes, Problem, ProblemKind};
+use tinykv_placement::problems::{self, Probe, Probes, Problem, ProblemKind, Verdict};
 use tinykv_placement::rules::RuleSummary;
 use tinykv_placement::view::StoreState;
 use tinykv_proto::placement::{
@@ -28,6 +29,8 @@ pub(crate) use backups::{Backups, describe_parts};
 /// The output of `status`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Overview {
+    /// Whether the keys are served.
+    pub(crate) availability: Verdict,
     /// Whether every store is up and every region has a leader and all its replicas.
     pub(crate) healthy: bool,
     /// Whether the cluster is healthy apart from the state of its data and backups.
@@ -143,6 +146,9 @@ pub(crate) struct Region {
     pub(crate) approximate_size: u64,
     pub(crate) approximate_keys: u64,
     pub(crate) complete: bool,
+    /// `healthy`, `degraded` or `unavailable`. The next field is the reason why it is not healthy.
+    pub(crate) state: String,
+    pub(crate) cause: String,
     /// Recent read and write rates.
     pub(crate) read_bytes_per_s: u64,
     pub(crate) read_keys_per_s: u64,
@@ -257,6 +263,7 @@ impl Overview {
         let network = Network::of(answer);
         let integrity = Integrity::of(answer);
         Overview {
+            availability: Verdict::new(answer, &problems),
             healthy: problems.is_empty(),
             is_started: problems.iter().all(Problem::is_about_data),
             problems: problems.iter().map(|it| it.text.clone()).collect(),
@@ -316,6 +323,17 @@ impl Overview {
             self.commands.push(command);
         }
         self.healthy = self.problems.is_empty();
+    }
+
+    /// Precedes a table with the verdict on standard error, unless all regions are healthy.
+    pub(crate) fn warn_before(&self, output: Output) {
+        if output == Output::Table && self.availability.degraded + self.availability.unavailable > 0
+        {
+            print_note(&format!(
+                "{}; see `tinykv-ctl status`",
+                self.availability.text
+            ));
+        }
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
@@ -462,6 +480,15 @@ fn region_from_proto(status: &RegionStatus) -> Region {
         approximate_size: status.approximate_size,
         approximate_keys: status.approximate_keys,
         complete: status.complete,
+        state: match status.state.as_str() {
+            // The placement of an older release does not classify regions.
+            "" if status.complete => "healthy",
+            "" if status.leader.is_none() || status.is_unavailable => "unavailable",
+            "" => "degraded",
+            state => state,
+        }
+        .to_owned(),
+        cause: status.cause.clone(),
         read_bytes_per_s: status.read_bytes_per_s,
         read_keys_per_s: status.read_keys_per_s,
         written_bytes_per_s: status.written_bytes_per_s,

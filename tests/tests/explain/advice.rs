@@ -52,7 +52,7 @@ async fn the_advice_for_dead_stores_can_be_followed() {
     let mut cluster = planned(1, 4);
     cluster.start_stores(3);
     cluster.kill(Node::Store(2)).expect("killed");
-    let commands = follow_advice(&cluster, &["s; 6 of 6 regions lack a leader"]).await;
+    let commands = follow_advice(&cluster, &["is disconnected"]).await;
     assert!(commands[0].contains("add a store"), "{commands:?}");
 
     cluster.kill(Node::Store(1)).expect("killed");

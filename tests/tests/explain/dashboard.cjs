@@ -56,7 +56,7 @@ async function drive(page) {
   assert(await page.isChecked("[value=reads]"));
 
   await tell("kill a store");
-  await shows("#problems", /is disconnected.*lack a leader or some.*since \d.*tinykv-ctl explain store/);
+  await shows("#problems", /is disconnected.*since \d.*tinykv-ctl explain store/);
   await shows("#verdict", /^1 problem$/);
   await shows("#risk", "without all replicas, but available");
   await shows("#safety", "complete regions0 of");

@@ -64,7 +64,7 @@ fn an_unhealthy_cluster_lists_its_problems() {
         [
             "store 2 (127.0.0.1:20161) is disconnected: silent for 21 s",
             "store 3 (127.0.0.1:20162) is joined: no heartbeat yet",
-            "2 of 6 regions lack a leader or some of their replicas",
+            "2 of 6 regions are waiting for replicas",
         ]
     );
     let overview = Overview::of(&OverviewResponse::default());
@@ -272,4 +272,60 @@ fn a_restart_is_a_problem_before_placement_has_noticed_it() {
     assert!(is_healthy(Probe::Ready));
     assert!(!is_healthy(Probe::Silent("refused".to_owned())));
     assert!(!is_healthy(Probe::NotReady("starting".to_owned())));
+}
+
+#[test]
+fn the_verdict_begins_with_whether_keys_are_served() {
+    for (state, degraded, unavailable, read_only, text) in [
+        ("up", 0, 0, 0, "all keys are served"),
+        (
+            "up",
+            1,
+            0,
+            0,
+            "all keys are served, but 1 of 6 regions is degraded",
+        ),
+        (
+            "up",
+            1,
+            2,
+            2,
+            "all keys can be read, but 2 of 6 regions are unavailable for writes",
+        ),
+        (
+            "up",
+            1,
+            2,
+            0,
+            "some keys are not served: 2 of 6 regions are unavailable",
+        ),
+        (
+            "up",
+            0,
+            6,
+            0,
+            "no keys are served: 6 of 6 regions are unavailable",
+        ),
+        (
+            "joined",
+            0,
+            6,
+            0,
+            "keys may still be served: 6 of 6 regions are not reporting to placement",
+        ),
+    ] {
+        let mut answer = answer(vec![store(1, state, Some(10))], 6, 0);
+        answer.stores[0].regions = 6;
+        let counts = answer.health.get_or_insert_default();
+        (counts.degraded, counts.unavailable, counts.read_only) =
+            (degraded, unavailable, read_only);
+        assert_eq!(Overview::of(&answer).availability.text, text);
+    }
+}
+
+#[test]
+fn a_move_is_not_a_problem() {
+    let mut answer = answer(vec![store(1, "up", Some(10))], 6, 5);
+    answer.health.get_or_insert_default().moving = 1;
+    assert!(Overview::of(&answer).healthy);
 }

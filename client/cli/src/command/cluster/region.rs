@@ -59,7 +59,7 @@ pub(crate) struct List {
     /// List only regions with a peer on this store
     #[arg(long, value_name = "STORE")]
     store: Option<StoreRef>,
-    /// List only regions that lack a leader or a replica
+    /// List only regions that are degraded, unavailable or moving
     #[arg(long)]
     incomplete: bool,
     /// Maximum number of regions
@@ -135,13 +135,15 @@ impl List {
             None => None,
         };
         let (from, to) = (parse(self.from)?, parse(self.to)?);
-        let mut regions = overview_with_regions(&global.link()).await?.region_list;
+        let overview = overview_with_regions(&global.link()).await?;
+        overview.warn_before(global.output());
+        let mut regions = overview.region_list;
         regions.retain(|region| {
             from.as_ref().is_none_or(|from| ends_after(region, from))
                 && to.as_ref().is_none_or(|to| starts_before(region, to))
                 && store.is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
         });
-        regions.retain(|region| !(self.incomplete && region.complete));
+        regions.retain(|region| !(self.incomplete && region.complete && region.cause.is_empty()));
         regions.truncate(self.limit.unwrap_or(usize::MAX));
         print(global.output(), &regions);
         Ok(())
@@ -219,7 +221,7 @@ fn print(output: Output, regions: &[Region]) {
             format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
             output::format_size(region.approximate_size),
             region.approximate_keys.to_string(),
-            format_state(region),
+            region.state.clone(),
         ]
     });
 }
@@ -227,14 +229,16 @@ fn print(output: Output, regions: &[Region]) {
 fn show(output: Output, region: &Region) {
     match output {
         Output::Json => output::print_json(region),
-        Output::Table => print(output, std::slice::from_ref(region)),
-    }
-}
-
-fn format_state(region: &Region) -> String {
-    match (&region.leader, region.complete) {
-        (None, _) => "no leader".to_owned(),
-        (Some(_), false) => "incomplete".to_owned(),
-        (Some(_), true) => "ok".to_owned(),
+        Output::Table => {
+            let Region {
+                id, state, cause, ..
+            } = region;
+            if !cause.is_empty() {
+                output::print_note(&format!(
+                    "region {id} is {state}: {cause}; see `tinykv-ctl status`"
+                ));
+            }
+            print(output, std::slice::from_ref(region));
+        }
     }
 }

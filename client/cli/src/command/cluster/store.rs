@@ -43,10 +43,11 @@ struct RemovedStores {
 impl StoreCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
-            StoreCommand::List => print(
-                global.output(),
-                &fetch_overview(&global.link()).await?.stores,
-            ),
+            StoreCommand::List => {
+                let overview = fetch_overview(&global.link()).await?;
+                overview.warn_before(global.output());
+                print(global.output(), &overview.stores);
+            }
             StoreCommand::Drain(drain) => drain.run(global).await?,
             StoreCommand::CancelDrain(cancel) => cancel.run(global).await?,
             StoreCommand::EvictLeader(evict) => evict.run(global).await?,

@@ -89,6 +89,7 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
         open,
         "all are on loopback or need an identity",
     ));
+    overview.warn_before(global.output());
     output::list(
         global.output(),
         &findings,

@@ -84,6 +84,7 @@ fn print(overview: &Overview) {
     } else {
         "NOT HEALTHY"
     };
+    output::print_line(&overview.availability.text);
     output::print_line(&format!("cluster {} is {health}", overview.cluster_id));
     for (problem, command) in overview.problems.iter().zip(&overview.commands) {
         output::print_line(&format!("  ! {problem}\n    $ {command}"));
@@ -100,8 +101,8 @@ fn print(overview: &Overview) {
         )
     };
     output::print_line(&format!(
-        "regions: {}, of which {} have a leader and all replicas; replicas: {replicas}",
-        overview.regions, overview.regions_complete
+        "regions: {}; replicas: {replicas}",
+        overview.regions
     ));
     output::print_line(&overview.backups.to_string());
     output::print_line(&crate::status::integrity::describe(&overview.integrity));
@@ -129,16 +130,16 @@ fn print(overview: &Overview) {
     }
 }
 
-/// Returns the overview, after a short wait if incomplete regions are the only problem. A new leader
-/// reports its followers as pending until they have answered, which is no reason for an alarm.
+/// Returns the overview, after a short wait for elections, or if incomplete regions are the only problem.
+/// A new leader reports its followers as pending until they have answered, which is no reason for an alarm.
 async fn settled_overview(global: &Global) -> Result<Overview, Failure> {
     let (link, until) = (global.link(), Instant::now() + SETTLE_TIME_MAX);
     loop {
         let overview = overview_with_probes(&link).await?;
-        let may_settle = overview.problems.len() == 1
+        let may_settle = overview.problems.len() <= 1
             && overview.regions_complete < overview.regions
             && overview.stores_up() == overview.stores.len();
-        if !may_settle || Instant::now() >= until {
+        if !(may_settle || overview.availability.is_electing) || Instant::now() >= until {
             return Ok(overview);
         }
         sleep(SETTLE_INTERVAL).await;
