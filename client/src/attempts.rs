@@ -29,6 +29,8 @@ pub struct AttemptLog {
     /// Whether the log proves that no attempt took effect. Transactional requests are retried after
     /// a lost response, so their last failure alone does not prove it.
     pub(crate) is_conclusive: bool,
+    /// Placement's explanation, if the call failed because its region has no majority.
+    pub(crate) outage: Option<Box<str>>,
 }
 
 /// An attempt or lookup and its result, or several consecutive identical ones.
@@ -75,6 +77,7 @@ impl AttemptLog {
             count: 0,
             request_id: None,
             is_conclusive: false,
+            outage: None,
         }
     }
 
@@ -105,6 +108,11 @@ impl AttemptLog {
             tried,
             ended,
         });
+    }
+
+    /// Returns the region's outage, or else the call's own `cause`.
+    pub(crate) fn outage_or<'a>(&'a self, cause: &'a dyn fmt::Display) -> &'a dyn fmt::Display {
+        self.outage.as_ref().map_or(cause, |it| it)
     }
 
     /// Returns the retained entries.

@@ -14,7 +14,7 @@ use crate::attempts::{AttemptLog, Millis};
 #[derive(Clone, Error)]
 pub enum Error {
     /// The call had no effect and never will. Every failed read returns this variant.
-    #[error("{reason}{story}")]
+    #[error("{}{story}", story.outage_or(reason))]
     DefinitelyNot {
         /// The cause of the failure.
         reason: Reason,
@@ -23,7 +23,7 @@ pub enum Error {
     },
     /// The write may or may not have been applied, and may still be applied later, at most once.
     /// The client did not resend it.
-    #[error("the write may or may not have been applied: {doubt}{story}")]
+    #[error("the write may or may not have been applied: {}{story}", story.outage_or(doubt))]
     Undetermined {
         /// The reason the outcome is unknown.
         doubt: Doubt,
@@ -32,7 +32,7 @@ pub enum Error {
     },
 }
 
-/// The cause of a definite failure: the last error that the call encountered.
+/// The cause of a definite failure. A last attempt that the deadline cut short does not count.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Reason {
     /// A key or value violates the size limits; nothing was sent.
@@ -99,7 +99,7 @@ pub enum Reason {
         /// The last member's response.
         message: String,
     },
-    /// No store of the region was reachable before the deadline.
+    /// No store of the region was reachable before the deadline, or too few for a majority.
     #[error("the region's stores cannot be reached: {cause}")]
     StoreUnreachable {
         /// The last error.

@@ -226,7 +226,7 @@ impl Link {
             *last_deadline.lock() = attempt_deadline;
             self.call_with_deadline(request.clone(), attempt_deadline)
         };
-        repeat(RETRY_INTERVAL, attempt, |error| {
+        repeat_with_lasting_error(RETRY_INTERVAL, attempt, |error| {
             let may_pass = match error {
                 CallError::NoLeader { .. } | CallError::NoAnswer { .. } => true,
                 // A slow name look-up or handshake continues after the attempt.
@@ -300,7 +300,9 @@ impl Link {
             self.members.lock().forget_leader(leader);
         }
         match error {
-            CallError::Unreachable { reason, .. } => CallError::NoLeader { message: reason },
+            CallError::Unreachable { reason, .. } => CallError::NoLeader {
+                message: format!("none that this client can reach: {reason}"),
+            },
             CallError::NoAnswer { cause } if delivery == Delivery::AtMostOnce => {
                 CallError::Undetermined { cause }
             }
@@ -503,4 +505,29 @@ where
             ended => return ended,
         }
     }
+}
+
+/// Like [`repeat`], for attempts that share a deadline. Members delay their answers while they have no
+/// leader, so the last attempt then times out, and the error before it is returned.
+pub(crate) async fn repeat_with_lasting_error<T, F>(
+    interval: Duration,
+    call: impl Fn() -> F,
+    is_worth_it: impl Fn(&CallError) -> bool,
+) -> Result<T, CallError>
+where
+    F: Future<Output = Result<T, CallError>>,
+{
+    let mut previous = None;
+    let ended = repeat(interval, call, |error| {
+        let retries = is_worth_it(error);
+        if retries {
+            previous = Some(error.clone());
+        }
+        retries
+    })
+    .await;
+    ended.map_err(|last| match previous {
+        Some(lasting @ CallError::NoLeader { .. }) if last.is_about_member() => lasting,
+        _ => last,
+    })
 }

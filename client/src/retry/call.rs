@@ -187,6 +187,11 @@ impl Call {
         self.log.request_id = Some(id);
     }
 
+    /// Records whether placement's latest answer says that the region has no majority.
+    pub(crate) fn set_outage(&mut self, outage: Option<String>) {
+        self.log.outage = outage.map(String::into_boxed_str);
+    }
+
     /// Sends the first attempt of a read to the replica on `store`, if there is one. Further attempts go to
     /// the leader.
     ///
@@ -331,7 +336,9 @@ impl Call {
         };
         self.log.add(sent.at, now, asked, failure.to_string());
         self.log.is_conclusive &= failure.proves_not_applied();
-        self.last_failure = Some(failure_reason(failure));
+        if failure.is_answer() || !self.is_cut_short(sent.at, now) {
+            self.last_failure = Some(failure_reason(failure));
+        }
         let was_at_follower =
             self.preferred.take().is_some() && sent.route.leader != Some(sent.peer.id);
         let corrects_route = matches!(
@@ -355,7 +362,10 @@ impl Call {
                 self.retry_after(Duration::ZERO, now);
             }
             Decision::RetryHere { wait } => self.retry_after(wait, now),
-            Decision::Fail => self.fail(failure_reason(failure)),
+            Decision::Fail => {
+                self.log.outage = None;
+                self.fail(failure_reason(failure));
+            }
             Decision::GiveUpUndetermined => {
                 let story = Box::new(self.log.clone());
                 let doubt = undetermined_reason(failure, sent.timeout);
@@ -494,8 +504,17 @@ impl Call {
     fn lookup_failed(&mut self, tried: Tried, failure: LookupFailure, now: Duration) {
         self.log
             .add(self.lookup_began, now, tried, failure.to_string());
-        self.last_failure = Some(failure.into());
+        if !self.is_cut_short(self.lookup_began, now) {
+            self.last_failure = Some(failure.into());
+        }
         self.retry_after(Duration::ZERO, now);
+    }
+
+    /// Returns whether an attempt failed only because earlier failures had used most of the time.
+    fn is_cut_short(&self, began: Duration, now: Duration) -> bool {
+        now >= self.deadline
+            && self.last_failure.is_some()
+            && now.saturating_sub(began) < self.limit / 2
     }
 
     /// Retries immediately, or after a wait if there were too many immediate retries.
@@ -520,10 +539,15 @@ impl Call {
     /// Fails a call that has no time left for another attempt, and returns its error.
     fn give_up(&mut self) -> Error {
         let limit = self.limit;
-        let reason = self
-            .last_failure
-            .clone()
-            .unwrap_or(Reason::NoTime { limit });
+        let reason = match self.log.outage.as_deref() {
+            Some(outage) => Reason::StoreUnreachable {
+                cause: outage.to_owned(),
+            },
+            None => self
+                .last_failure
+                .clone()
+                .unwrap_or(Reason::NoTime { limit }),
+        };
         self.fail(reason.clone());
         Error::DefinitelyNot {
             reason,

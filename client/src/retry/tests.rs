@@ -130,6 +130,36 @@ fn not_sent() -> Failure {
     }
 }
 
+#[test]
+fn an_error_names_the_lasting_cause_and_not_the_last_attempt() {
+    for (outage, failed_after, headline) in [
+        (None, 4_500, "the region has no leader"),
+        (None, 100, "placement cannot be reached"),
+        (
+            Some("region 1 is unavailable"),
+            100,
+            "region 1 is unavailable",
+        ),
+    ] {
+        let mut scene = Scene::warm(Access::Write);
+        scene.call.set_outage(outage.map(str::to_owned));
+        scene.sends();
+        scene.now += ms(failed_after);
+        scene.fails(&no_leader());
+        scene.waits();
+        assert!(matches!(scene.step(), Step::Locate { .. }));
+        let cause = "no answer in time".to_owned();
+        scene.now = scene.call.deadline();
+        scene.call.on_located(
+            &mut scene.routes,
+            Err(LookupFailure::Unreachable { cause }),
+            scene.now,
+        );
+        let error = scene.gives_up().to_string();
+        assert!(error.starts_with(headline), "{error}");
+    }
+}
+
 fn misrouted(how: Misrouted) -> Failure {
     Failure::Misrouted {
         how,

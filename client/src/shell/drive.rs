@@ -25,7 +25,7 @@ use super::clock::{Clock, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
 use super::feed::FeedPools;
-use super::lookup;
+use super::lookup::{self, Located};
 use super::messages::Messages;
 use super::rpc::Rpc;
 use super::silence::CHECK_INTERVAL;
@@ -338,11 +338,12 @@ impl Driver {
             self.placement
                 .call_with_deadline(request.clone(), attempt_deadline)
         };
-        let answered = placement::repeat(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
-            error.is_temporary()
-                && self.permanent_failure().is_none()
-                && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
-        });
+        let answered =
+            placement::repeat_with_lasting_error(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
+                error.is_temporary()
+                    && self.permanent_failure().is_none()
+                    && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
+            });
         answered.await.map_err(|error| {
             Error::unsent(match error {
                 CallError::Unauthenticated { message }
@@ -380,13 +381,13 @@ impl Driver {
                 let found = match local {
                     // A local replica learns of an election first, unless it is the one that is cut off.
                     Some(route) if is_elsewhere(&route) => Ok(route),
-                    _ => {
-                        self.look_up(
+                    _ => self
+                        .look_up(
                             &point,
                             FALLBACK_DELAY.min(deadline.saturating_sub(self.now())),
                         )
                         .await
-                    }
+                        .map(|it| it.route),
                 };
                 if let Some(route) = found.ok().filter(is_elsewhere) {
                     self.routes.lock().insert(route);
@@ -434,6 +435,10 @@ impl Driver {
                     {
                         return Err(Error::unsent(reason));
                     }
+                    let located = located.map(|it| {
+                        call.set_outage(it.outage);
+                        it.route
+                    });
                     call.on_located(&mut self.routes.lock(), located, self.now());
                 }
                 Step::FindStore { store, timeout } => {
@@ -462,12 +467,12 @@ impl Driver {
         })
     }
 
-    fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Route> {
+    fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Located> {
         if let Some(host) = &self.host {
             return Box::pin(async move {
                 tokio::select! {
                     biased;
-                    located = host.locate(point) => located,
+                    located = host.locate(point) => located.map(Located::from),
                     () = host.sleep_until(host.now() + timeout) => Err(LookupFailure::Unreachable {
                         cause: "no answer in time".to_owned(),
                     }),
@@ -479,7 +484,7 @@ impl Driver {
             let located = lookup::locate(&self.placement, self.key_view, point, deadline).await;
             located.or_else(|failure| match (failure, &self.fallback) {
                 (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
-                (failure, Some(known)) => known.route(point).ok_or(failure),
+                (failure, Some(known)) => known.route(point).map(Located::from).ok_or(failure),
             })
         })
     }

@@ -15,13 +15,29 @@ use crate::wire;
 /// A length that exceeds every boundary: both the longest plain key and its encoding.
 const BEYOND_ALL_KEYS: usize = KEY_BYTES_MAX / 8 * 9 + 4_096;
 
+/// The result of a region's look-up.
+pub(super) struct Located {
+    pub(super) route: Route,
+    /// Placement's explanation, if the region has no majority.
+    pub(super) outage: Option<String>,
+}
+
+impl From<Route> for Located {
+    fn from(route: Route) -> Located {
+        Located {
+            route,
+            outage: None,
+        }
+    }
+}
+
 /// Looks up the region that contains a point.
 pub(super) async fn locate(
     placement: &Link,
     key_view: KeyView,
     point: &Point,
     deadline: Duration,
-) -> Result<Route, LookupFailure> {
+) -> Result<Located, LookupFailure> {
     let key = match point {
         Point::At(key) => encode_key(key_view, key),
         Point::Below(limit) if limit.is_empty() => Bytes::from(vec![0xFF; BEYOND_ALL_KEYS]),
@@ -36,7 +52,7 @@ pub(super) async fn locate(
         .await?;
     let found = to_route(key_view, found)?;
     match point {
-        Point::Below(limit) if !limit.is_empty() && found.start >= limit => {
+        Point::Below(limit) if !limit.is_empty() && found.route.start >= limit => {
             let request = GetPrevRegionRequest(request);
             to_route(
                 key_view,
@@ -77,14 +93,17 @@ fn encode_key(key_view: KeyView, key: &Bytes) -> Bytes {
 }
 
 /// Extracts the route from a response.
-fn to_route(key_view: KeyView, answer: pdpb::GetRegionResponse) -> Result<Route, LookupFailure> {
+fn to_route(key_view: KeyView, answer: pdpb::GetRegionResponse) -> Result<Located, LookupFailure> {
     let leader = answer.leader;
     let region = answer.region.map(|region| match key_view {
         KeyView::Encoded => wire::decode_bounds(region),
         KeyView::Raw | KeyView::Stored => region,
     });
     let route = region.and_then(|region| wire::route(region, leader.as_ref()));
-    route.ok_or_else(|| LookupFailure::Unknown {
-        message: "it has no region for the key".to_owned(),
-    })
+    let outage = Some(answer.outage).filter(|it| !it.is_empty());
+    route
+        .map(|route| Located { route, outage })
+        .ok_or_else(|| LookupFailure::Unknown {
+            message: "it has no region for the key".to_owned(),
+        })
 }

@@ -17,6 +17,7 @@ use super::client_kind::Caller;
 use super::{ELECTION_WAIT_MAX, Service, error_header};
 use crate::convert::{down_to_proto, pending_to_proto, region_to_proto};
 use crate::leadership::Leadership;
+use crate::schedule::{Cluster, Health, Outage};
 use crate::state::{Routes, State};
 use crate::view::{RegionView, StoreState};
 
@@ -179,7 +180,21 @@ impl Service {
         if !self.group().holds_lease(leadership.term) {
             return Err(Status::unavailable(LEADER_CHANGED_MESSAGE));
         }
-        Ok(Response::new(region_response(header, located, key_view)))
+        let outage = located
+            .as_ref()
+            .and_then(|it| self.outage(&leadership, it.view.as_ref()?));
+        Ok(Response::new(region_response(
+            header, located, outage, key_view,
+        )))
+    }
+
+    /// Describes the outage of a region that has no majority. Stores explain all other failures themselves.
+    fn outage(&self, leadership: &Leadership, region: &RegionView) -> Option<String> {
+        let settings = *self.group().state().read().settings();
+        let coordinator = leadership.coordinator();
+        let cluster = Cluster::new(coordinator.view(), &settings, self.group().now());
+        (cluster.health(region) == Health::Unavailable(Outage::NoMajority))
+            .then(|| format!("{}; see `tinykv-ctl status`", cluster.diagnosis(region)))
     }
 
     fn locate_once(
@@ -220,6 +235,7 @@ impl Service {
 fn region_response(
     header: pdpb::ResponseHeader,
     located: Option<LocatedRegion>,
+    outage: Option<String>,
     key_view: KeyView,
 ) -> pdpb::GetRegionResponse {
     let seen = located.and_then(|located| {
@@ -233,6 +249,7 @@ fn region_response(
         leader: found.leader,
         down_peers: found.down_peers,
         pending_peers: found.pending_peers,
+        outage: outage.unwrap_or_default(),
     }
 }
 

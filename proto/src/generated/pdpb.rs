@@ -224,6 +224,9 @@ pub struct GetRegionResponse {
     /// Peers that lag behind the leader.
     #[prost(message, repeated, tag = "6")]
     pub pending_peers: ::prost::alloc::vec::Vec<super::metapb::Peer>,
+    /// TinyKV: one sentence with the cause, if the region has no majority.
+    #[prost(string, tag = "1000")]
+    pub outage: ::prost::alloc::string::String,
 }
 /// An unresponsive peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
