@@ -55,6 +55,7 @@ const PAGES_MAX: usize = 32;
 pub(super) fn router(leader: LeaderProxy) -> Router {
     let places = Arc::new(Semaphore::new(PAGES_MAX));
     let router = Router::new()
+        .route("/", get(async || Redirect::temporary("dashboard")))
         .route(
             "/dashboard/",
             get(async || Redirect::permanent("../dashboard")),

@@ -139,8 +139,13 @@ impl etcdserverpb::kv_server::Kv for Service {
             let safe_point = self.group().state().read().history().safe_point;
             let value = safe_point.to_string().into();
             vec![etcdserverpb::KeyValue { key, value }]
-        } else {
+        } else if key.split(|it| *it == b'/').any(|it| it == b"tidb") {
+            // TiKV's Go client also looks for the readers that TiDB has registered.
             Vec::new()
+        } else {
+            return Err(Status::invalid_argument(
+                "this is TinyKV's placement driver, not etcd: use tinykv-ctl, or a client for TiKV or Redis",
+            ));
         };
         let cluster_id = self.cluster_id()?;
         Ok(Response::new(etcdserverpb::RangeResponse {

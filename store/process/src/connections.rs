@@ -11,6 +11,7 @@ mod gate;
 mod incoming;
 mod slots;
 mod unsent;
+mod wrong_protocol;
 
 use std::fmt;
 use std::future::ready;
@@ -100,7 +101,7 @@ impl Connections {
             .map(move |connection| {
                 let handlers = Arc::clone(&handlers);
                 let handler = async move { handlers.wait().await.direct.clone() };
-                direct::divert_if_direct(connection, handler)
+                async move { wrong_protocol::refuse_if_redis(direct::divert_if_direct(connection, handler).await?).await }
             })
             // The slots bound the number of connections that wait for their first byte.
             .buffer_unordered(usize::MAX)

@@ -259,6 +259,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
             (member, "/health", Stranger),
             (member, "/metrics", User),
             (member, "/pd/api/v1/regions", User),
+            (member, "/", Administrator),
             (member, "/dashboard", Administrator),
             (member, "/dashboard/events?ends-at-once", Administrator),
         ] {
@@ -267,7 +268,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
                 None => Outcome::Disconnected,
                 Some("403") if answer.contains("admin") => Outcome::Forbidden,
                 Some("401" | "403") => Outcome::Unauthenticated,
-                Some("200" | "400" | "503") => Outcome::Served,
+                Some("200" | "307" | "400" | "503") => Outcome::Served,
                 Some(other) => panic!("{path}: {other}"),
             };
             assert_eq!(outcome, caller.expects(need), "{path} by {}", caller.name);

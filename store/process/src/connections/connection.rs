@@ -23,6 +23,9 @@ use crate::security::{
     AUTH_TIMEOUT, AcceptedConnection, Denial, Guard, Session, UNAUTHENTICATED_BYTES_MAX,
 };
 
+/// Maximum number of bytes that are read to recognise a protocol.
+const PEEKED_BYTES_MAX: usize = 256;
+
 /// A connection that holds a slot.
 pub(crate) struct Connection {
     accepted: AcceptedConnection,
@@ -31,8 +34,8 @@ pub(crate) struct Connection {
     /// Resolves when another connection needs the slot; `None` once this connection is not silent.
     closed: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     auth_state: AuthState,
-    /// The byte that [`Connection::peek`] has read, until it is read again.
-    peeked: Option<u8>,
+    /// The bytes that were peeked at, until they are read again.
+    peeked: Vec<u8>,
 }
 
 enum AuthState {
@@ -105,14 +108,24 @@ impl Connection {
             slot_guard: occupied,
             closed: Some(Box::pin(closed.cancelled_owned())),
             auth_state: standing,
-            peeked: None,
+            peeked: Vec::new(),
         })
     }
 
     /// Waits for the first byte, without consuming it.
     pub(super) async fn peek(&mut self) -> io::Result<u8> {
         let first = self.read_u8().await?;
-        Ok(*self.peeked.insert(first))
+        self.peeked.push(first);
+        Ok(first)
+    }
+
+    /// Waits for further bytes, and returns all so far without consuming them.
+    pub(super) async fn peek_more(&mut self) -> io::Result<&[u8]> {
+        let mut start = std::mem::take(&mut self.peeked);
+        start.reserve(PEEKED_BYTES_MAX);
+        self.read_buf(&mut start).await?;
+        self.peeked = start;
+        Ok(&self.peeked)
     }
 
     pub(crate) fn origin(&self) -> Arc<Origin> {
@@ -122,7 +135,7 @@ impl Connection {
     pub(super) fn into_direct(self) -> DirectConnection {
         let (stream, counted) = self.accepted.into_parts();
         DirectConnection {
-            is_relay: self.peeked == Some(tinykv_tls::RELAY_MARK),
+            is_relay: self.peeked == [tinykv_tls::RELAY_MARK],
             stream,
             slot: Box::new((counted, self.slot_guard)),
         }
@@ -164,8 +177,8 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(first) = self.peeked.take_if(|_| buffer.remaining() > 0) {
-            buffer.put_slice(&[first]);
+        if let count @ 1.. = self.peeked.len().min(buffer.remaining()) {
+            buffer.put_slice(self.peeked.drain(..count).as_slice());
             return Poll::Ready(Ok(()));
         }
         if let Some(closed) = &mut self.closed {

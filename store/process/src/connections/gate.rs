@@ -230,7 +230,11 @@ pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
     if is_grpc(headers) {
         Status::unimplemented("").into_http()
     } else {
-        (StatusCode::NOT_FOUND, "not found\n").into_response()
+        (
+            StatusCode::NOT_FOUND,
+            "not found: every process has /health and /metrics, and placement has /dashboard\n",
+        )
+            .into_response()
     }
 }
 

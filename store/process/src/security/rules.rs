@@ -45,7 +45,7 @@ impl RequiredAccess {
             | ("/tinykv.rebuild.Rebuild", "Survey" | "Fence")
             | ("/tinykv.check.Check", "CheckRegion")
             | ("/tinykv.explain.Process" | "/dashboard", _)
-            | ("", "dashboard")
+            | ("", "" | "dashboard")
             | ("/pdpb.PD", "UpdateGCSafePoint" | "UpdateServiceGCSafePoint" | "PutClusterConfig") => {
                 RequiredAccess::Administrator
             }
