@@ -9,6 +9,8 @@
 //! Unknown keys in the file are rejected. Unknown `TINYKV_*` variables are ignored, because other
 //! TinyKV programs share that namespace.
 
+mod help;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -148,7 +150,7 @@ pub fn load<T: CommandFactory + FromArgMatches>() -> Result<LoadOutcome<T>, Fail
 pub fn load_from<T: CommandFactory + FromArgMatches>(
     sources: &Sources<'_>,
 ) -> Result<LoadOutcome<T>, Failure> {
-    let command = T::command().version(program::version()).after_help(
+    let command = help::grouped(T::command()).version(program::version()).after_help(
         "Each flag --some-flag can also be given as the environment variable TINYKV_SOME_FLAG or \
          as the key some-flag of the file named by --config; a flag wins over the environment, \
          the environment over the file.",
@@ -156,7 +158,14 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
     let lenient = command.clone().mut_args(|arg| arg.required(false));
     let given = match lenient.try_get_matches_from(&sources.arguments) {
         Ok(matches) => matches,
-        Err(error) => return explain_error(&error, &BTreeMap::new()),
+        Err(error) => {
+            // Only the strict command's help shows the required flags.
+            let error = command
+                .try_get_matches_from(&sources.arguments)
+                .err()
+                .unwrap_or(error);
+            return explain_error(&error, &BTreeMap::new());
+        }
     };
     let settable: Vec<&Arg> = command
         .get_arguments()

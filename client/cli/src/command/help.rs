@@ -83,6 +83,29 @@ pub(super) fn with_grouped_help(command: Command) -> Command {
     command.help_template(template)
 }
 
+/// Shortens the global options in each command's help to one line each.
+pub(super) fn with_brief_globals(command: Command) -> Command {
+    let brief = Vec::from_iter(command.get_arguments().map(|arg| {
+        let help = arg.get_help().unwrap_or_default().to_string();
+        let first = help.split(['[', ';']).next().unwrap_or_default().trim_end();
+        arg.clone()
+            .help(first.to_owned())
+            .help_heading("Global options (see `tinykv-ctl --help`)")
+            .hide_env(true)
+            .hide_default_value(true)
+            .hide_possible_values(true)
+    }));
+    command.mut_subcommands(|subcommand| {
+        let is_inherited = |arg: &&clap::Arg| {
+            subcommand
+                .get_arguments()
+                .all(|own| own.get_id() != arg.get_id())
+        };
+        let inherited = Vec::from_iter(brief.iter().filter(is_inherited));
+        subcommand.args(inherited)
+    })
+}
+
 /// Returns a hint if the command line was rejected for using another tool's command or flag.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     let kinds = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg];

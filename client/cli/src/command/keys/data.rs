@@ -312,6 +312,9 @@ impl Checksum {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(
+    after_help = "A successful swap removes the key's expiry. `expire` sets it again, but not atomically."
+)]
 pub(crate) struct Cas {
     /// Key, in the format of --format
     key: String,
