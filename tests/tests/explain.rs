@@ -4,6 +4,7 @@
 mod advice;
 mod calls;
 mod dashboard;
+mod mistakes;
 mod reasons;
 mod rules;
 mod transcript;

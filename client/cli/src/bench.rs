@@ -19,7 +19,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tinykv_client::{Options, RawClient, TransactionClient};
 use tinykv_console::failure::Failure;
-use tinykv_console::global::Global;
+use tinykv_console::global::{Global, whole_seconds};
 use tinykv_console::output;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -67,10 +67,10 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "N", default_value = "50")]
     length: NonZeroU32,
     /// Length of the measurement in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "10")]
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = whole_seconds::<NonZeroU32>)]
     duration: NonZeroU32,
     /// Length of the unmeasured warm-up in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = whole_seconds::<u32>)]
     warm_up: u32,
     /// Calls to start per second, whether or not earlier calls have finished [default: as fast as
     /// possible]

@@ -9,6 +9,7 @@ mod examples;
 mod help;
 pub(crate) mod keys;
 pub(crate) mod security;
+mod waiting;
 
 use std::ffi::OsString;
 
@@ -179,8 +180,38 @@ impl Cli {
                 self.global.link().look_up_names().await;
             }
         }
-        let global = &self.global;
-        match self.command {
+        let needs_placement = self.command.needs_placement();
+        let command = Box::pin(self.command.run(&self.global));
+        if needs_placement {
+            waiting::with_address_hints(&self.global, command).await
+        } else {
+            command.await
+        }
+    }
+}
+
+impl Command {
+    /// Returns false if any form of the command works without a running cluster.
+    fn needs_placement(&self) -> bool {
+        use Command::{
+            Backup, Cert, Completion, Export, Import, Member, Playground, Profile, Recover,
+        };
+        !matches!(
+            self,
+            Playground(_)
+                | Cert(_)
+                | Profile(_)
+                | Completion(_)
+                | Import(_)
+                | Export(_)
+                | Backup(_)
+                | Member(_)
+                | Recover(_)
+        )
+    }
+
+    async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
             Command::Playground(args) => {
                 let report = if global.wants_json() {
                     ReportFormat::Json

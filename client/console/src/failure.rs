@@ -6,6 +6,12 @@ use tinykv_client::placement::CallError;
 use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
 use tinykv_redis::units::SendError;
 
+/// The remedies if no placement member answers.
+pub const ADDRESS_ADVICE: &str = "start a cluster with `tinykv-ctl playground`, start placement again, or give the address of a member with -u";
+
+/// The effect of an outage of placement.
+const WITHOUT_PLACEMENT: &str = "keys cannot be located";
+
 /// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -73,14 +79,15 @@ impl From<CallError> for Failure {
     fn from(error: CallError) -> Failure {
         match error {
             CallError::Unreachable { .. } => {
-                Failure::Unreachable(format!("{error}; give the address of a member with -u"))
+                Failure::Unreachable(format!("{WITHOUT_PLACEMENT}: {error}\n{ADDRESS_ADVICE}"))
             }
             CallError::Undetermined { .. } => {
                 Failure::Unreachable(format!("{error}; see `operator list`"))
             }
-            CallError::NoLeader { .. } | CallError::NoAnswer { .. } => {
-                Failure::Unreachable(error.to_string())
-            }
+            CallError::NoLeader { .. } => Failure::Unreachable(format!(
+                "{WITHOUT_PLACEMENT}: {error}\nstart a majority of its members and check their addresses, or see `tinykv-ctl member rebuild --help` if they are lost"
+            )),
+            CallError::NoAnswer { .. } => Failure::Unreachable(error.to_string()),
             CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
                 Failure::Refused(message)
             }

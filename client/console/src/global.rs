@@ -39,7 +39,7 @@ pub struct Global {
     #[arg(long, value_enum, default_value_t, global = true)]
     #[arg(help_heading = "Global options")]
     pub format: Format,
-    /// Timeout of a call in seconds [default: 10; with --wait: none]
+    /// Timeout of a call, in seconds or with a unit [default: 10; with --wait: none]
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
     #[arg(help_heading = "Global options")]
     pub timeout: Option<Duration>,
@@ -133,13 +133,23 @@ impl Global {
     }
 }
 
-/// Parses a positive number of seconds.
+/// Parses a positive duration: a number of seconds, or a time with its unit.
 pub fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text
-        .parse()
-        .map_err(|_| "give seconds, like 10 or 0.5".to_owned())?;
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(duration) if duration > Duration::ZERO => Ok(duration),
-        _ => Err("give seconds, like 10 or 0.5".to_owned()),
+    duration(text)
+        .filter(|it| !it.is_zero())
+        .ok_or_else(|| "give seconds or a time with its unit, like 0.5 or 5m".to_owned())
+}
+
+/// Like [`seconds`], but for a whole number of seconds in the range of `T`.
+pub fn whole_seconds<T: TryFrom<u32>>(text: &str) -> Result<T, String> {
+    let whole = duration(text).filter(|it| it.subsec_nanos() == 0);
+    let number = whole.and_then(|it| u32::try_from(it.as_secs()).ok()?.try_into().ok());
+    number.ok_or_else(|| "give whole seconds or a time with its unit, like 10 or 5m".to_owned())
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => humantime::parse_duration(text).ok(),
     }
 }

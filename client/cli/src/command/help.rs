@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use clap::Command;
-use clap::Subcommand;
 use clap::error::ContextKind;
+use clap::{CommandFactory, Subcommand};
 
 use super::keys::update::Update;
 
@@ -106,16 +106,31 @@ pub(super) fn with_brief_globals(command: Command) -> Command {
     })
 }
 
-/// Returns a hint if the command line was rejected for using another tool's command or flag.
+/// Returns a hint if the command line was rejected for using another tool's command or flag, or a
+/// verb without its noun.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     let kinds = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg];
     let word = kinds
         .into_iter()
         .find_map(|kind| error.get(kind))?
         .to_string();
-    let (_, instead) = HINTS
+    let command = super::Cli::command();
+    let nouns = command
+        .get_subcommands()
+        .filter(|it| it.find_subcommand(&word).is_some());
+    let nouns = Vec::from_iter(nouns.map(|it| format!("`tinykv-ctl {} {word}`", it.get_name())));
+    // Below a noun, clap's own list of that noun's verbs is the better hint.
+    let is_first_word = error
+        .get(ContextKind::Usage)
+        .is_some_and(|it| it.to_string().split_whitespace().nth(2) == Some("[OPTIONS]"));
+    let instead = match HINTS
         .iter()
-        .find(|(foreign, _)| word.eq_ignore_ascii_case(foreign))?;
+        .find(|(foreign, _)| word.eq_ignore_ascii_case(foreign))
+    {
+        Some((_, instead)) => (*instead).to_owned(),
+        None if is_first_word && !nouns.is_empty() => nouns.join(" or "),
+        None => return None,
+    };
     Some(format!("tinykv-ctl: there is no `{word}`; use {instead}"))
 }
 
@@ -146,6 +161,9 @@ mod tests {
             ("snapshot save file", "backup create"),
             ("SET a b", "put KEY"),
             ("version", "--version"),
+            ("split greeting", "`tinykv-ctl region split`"),
+            ("move greeting", "`tinykv-ctl region move`"),
+            ("drain 1", "`tinykv-ctl store drain`"),
         ] {
             let words = ["tinykv-ctl"].into_iter().chain(line.split(' '));
             let error = Cli::read(&words.map(Into::into).collect::<Vec<_>>()).expect_err(line);

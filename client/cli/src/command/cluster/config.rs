@@ -15,10 +15,10 @@ pub(crate) enum ConfigCommand {
     Show,
     /// Change a setting; the change is persistent and takes effect immediately
     Set {
-        /// Name of the setting, as shown by `config show`
+        /// Name of the setting, as shown by `config show`; a time may have a unit, such as 30m
         #[arg(value_name = "NAME")]
         name: String,
-        /// New value, in the format shown by `config show`
+        /// New value, in the format shown by `config show`; a time may have a unit, such as 30m
         #[arg(value_name = "VALUE")]
         value: String,
         /// Only show what would move
@@ -35,7 +35,13 @@ struct Setting {
 }
 
 impl ConfigCommand {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self, global: &Global) -> Result<(), Failure> {
+        if let ConfigCommand::Set { name, value, .. } = &mut self
+            && name.ends_with("_ms")
+            && let Ok(time) = humantime::parse_duration(value)
+        {
+            *value = time.as_millis().to_string();
+        }
         let (name, value) = match self {
             ConfigCommand::Show => (String::new(), String::new()),
             ConfigCommand::Set { name, .. } if name.is_empty() => {

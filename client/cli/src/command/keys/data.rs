@@ -16,13 +16,15 @@ use tinykv_console::range::{Range, key_end, prefix_end};
 use tinykv_records::text::Format;
 use tinykv_records::{WrittenRecord, write_line};
 
+use super::other_space::KeySpace;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Put {
     /// Key, in the format of --format
     key: String,
     /// Value, taken literally [default: standard input]
     value: Option<String>,
-    /// Time to live in seconds
+    /// Time to live, in seconds or with a unit, such as 10m
     #[arg(long, value_name = "SECONDS", value_parser = tinykv_console::global::seconds)]
     ttl: Option<Duration>,
     /// Write only if the key does not exist
@@ -131,6 +133,7 @@ impl Get {
                 output::print_bytes(&value_text(global.format, value));
             }
         };
+        let first = keys[0].clone();
         for key in keys {
             if !self.prefix {
                 let value = if self.keys_only || self.count_only {
@@ -157,6 +160,14 @@ impl Get {
             global.print_result(&json!({ "count": found }), &found.to_string());
         } else if in_json {
             array.end();
+        }
+        if found == 0 {
+            let upper = if self.prefix {
+                prefix_end(&first)
+            } else {
+                key_end(&first)
+            };
+            KeySpace::Transactional.suggest(global, first, upper).await;
         }
         if missing > 0 || (found == 0 && !self.count_only) {
             return Err(Failure::Quiet);
@@ -246,7 +257,9 @@ impl Scan {
             limit: self.limit,
         };
         let mut array = JsonArray::default();
+        let mut empty_range = Some((request.lower.clone(), request.upper.clone()));
         let print = |key: &Bytes, value: &Bytes| {
+            empty_range = None;
             let value = (!self.keys_only).then_some(&value[..]);
             if global.wants_json() {
                 array.push(&WrittenRecord::new(key, value, None));
@@ -255,6 +268,9 @@ impl Scan {
             }
         };
         scan_each(&self.replica.connect(global), request, print).await?;
+        if let Some((lower, upper)) = empty_range {
+            KeySpace::Transactional.suggest(global, lower, upper).await;
+        }
         if global.wants_json() {
             array.end();
         }

@@ -33,7 +33,7 @@ impl Ttl {
 pub(crate) struct Expire {
     /// Key, in the format of --format
     key: String,
-    /// Time to live in seconds, from now
+    /// Time to live from now, in seconds or with a unit, such as 10m
     #[arg(value_name = "SECONDS", value_parser = seconds)]
     ttl: Duration,
 }

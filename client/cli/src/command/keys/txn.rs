@@ -15,10 +15,11 @@ use tinykv_client::{
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, JsonArray};
-use tinykv_console::range::Range;
+use tinykv_console::range::{Range, key_end};
 use tinykv_records::WrittenRecord;
 
 use super::data::format_scan_line;
+use super::other_space::KeySpace;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Txn {
@@ -100,8 +101,13 @@ struct Get {
 impl Get {
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
         let keys = parse_keys(global, &self.keys)?;
-        let wanted = keys.len();
+        let (wanted, first) = (keys.len(), keys[0].clone());
         let found = self.moment.snapshot(client).await?.batch_get(keys).await?;
+        if found.is_empty() {
+            KeySpace::Raw
+                .suggest(global, first.clone(), key_end(&first))
+                .await;
+        }
         let is_complete = found.len() == wanted;
         let mut printer = Printer::new(global);
         found
@@ -188,6 +194,7 @@ impl Scan {
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let snapshot = self.moment.snapshot(client).await?;
+        let mut empty_range = Some((lower.clone(), upper.clone()));
         let mut scan = snapshot.scan(ScanRequest {
             lower,
             upper,
@@ -202,6 +209,10 @@ impl Scan {
         let mut printer = Printer::new(global);
         while let Some((key, value)) = scan.next().await? {
             printer.print(&key, &value);
+            empty_range = None;
+        }
+        if let Some((lower, upper)) = empty_range {
+            KeySpace::Raw.suggest(global, lower, upper).await;
         }
         printer.end();
         Ok(())
