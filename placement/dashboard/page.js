@@ -43,20 +43,21 @@ const figures = (id, all) => update(byId(id), all.map(figure));
 const bar = (left, right) => tag("div", "bar", tag("span", "", ...left), right);
 const advice = (text, aside, command) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command));
 
-function showHealth({ problems, since_ms, now_ms, stores, regions }) {
-  const well = `All is well: ${count(stores.length, "store")}, ${count(regions, "region")}`;
-  say("verdict", problems.length ? count(problems.length, "problem") : well, `answer ${problems.length ? "bad" : "good"}`);
+function showHealth({ verdict, problems, since_ms, now_ms }) {
+  const mood = verdict?.state === "unavailable" ? "bad" : problems.length || verdict?.degraded ? "warn" : "good";
+  // A leader of an older release gives no verdict.
+  say("verdict", verdict?.text ?? count(problems.length, "problem"), `answer ${mood}`);
   document.title = problems.length ? `(${problems.length}) TinyKV` : "TinyKV";
   const since = (ms) => `since ${clock(ms)}, for ${duration(now_ms - ms)}`;
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
 }
 
-function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity, rules = [] }) {
+function showSafety({ verdict, regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity, rules = [] }) {
   const fewest = Math.min(replicas, ...rules.map((it) => it.replicas));
-  const [lacking, isVerified] = [regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
-  if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable, without a majority`, "answer bad");
+  const [lacking, isVerified] = [verdict?.degraded ?? regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
+  if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable`, "answer bad");
   else if (integrity?.damaged_replicas) say("risk", `${count(integrity.damaged_replicas, "replica")} damaged`, "answer warn");
-  else if (lacking) say("risk", `${count(lacking, "region")} without all replicas, but available`, "answer warn");
+  else if (lacking) say("risk", `${count(lacking, "region")} with fewer replicas than wanted`, "answer warn");
   else if (fewest < 2) say("risk", "Yes, with a single disk", "answer warn");
   else say("risk", `Every key is on ${rules.some((it) => it.replicas !== replicas) ? "at least " : ""}${fewest} stores`, "answer");
   const age = (ms) => (ms == null ? "none" : `${duration(ms)} old`);
@@ -66,7 +67,7 @@ function showSafety({ regions, regions_complete, regions_unavailable, replicas, 
     return [name, last.found ? `${text}, ${number(last.found)} ${finding}` : text, last.found || last.is_overdue ? "warn" : ""];
   };
   figures("safety", [
-    ["complete regions", `${number(regions_complete)} of ${number(regions)}`],
+    ["healthy regions", `${number(Math.max(0, regions - lacking - regions_unavailable))} of ${number(regions)}`],
     ["last backup", age(backup_age_ms)],
     ["last verified backup", age(verified_age_ms), isVerified ? "good" : "warn"],
     pass("files verified", integrity?.verification, "damaged"),
@@ -98,15 +99,25 @@ function showDisks({ stores, can_forecast }) {
   }));
 }
 
+function showProcesses({ members = [], stores, usages = {} }) {
+  const all = [...members, ...stores.map((it) => ({ ...it, name: `Store ${it.id}` }))];
+  update(byId("processes"), all.map(({ name, address, state }) => {
+    const mood = { leader: "good", follower: "good", up: "good", silent: "bad", disconnected: "bad", down: "bad" }[state] ?? "warn";
+    const usage = mood !== "bad" && usages[address];
+    const load = usage ? `CPU ${usage.cpu_percent === null ? "–" : `${number(usage.cpu_percent)} %`} · memory ${bytes(usage.resident_bytes)}` : "no sample";
+    const place = [address.replace(/^\w+:\/\//, ""), usage?.version?.split(" ")[0]].filter(Boolean).join(" · ");
+    return tag("li", "", bar([tag("b", "", name)], tag("span", `state ${mood}`, state)), tag("p", "", load), tag("p", "quiet", place));
+  }));
+}
+
 function showOperators({ operators }) {
   const running = operators.filter((it) => it.state === "running").length;
   say("moving", running ? count(running, "region") : "Nothing at the moment", "answer");
-  update(byId("operators"), operators.slice(0, OPERATORS_MAX).map(({ id, region, kind, reason, step, state, ms }) => {
+  update(byId("operators"), operators.slice(0, OPERATORS_MAX).map(({ id, sentence, reason, step, state, ms }) => {
     const until = ms ? `about ${duration(ms)} to go` : "takes longer than expected";
     const mood = { running: "p50", success: "quiet" }[state] ?? "warn";
     const when = tag("span", `state ${mood}`, state === "running" ? until : `${state}, ${duration(ms)} ago`);
-    const what = [tag("b", "", `Region ${region} `), step ? `${kind}: ${step}` : kind];
-    return tag("li", "", bar(what, when), tag("p", "quiet", `operator ${id} · ${reason}`));
+    return tag("li", "", bar([sentence ?? reason], when), tag("p", "quiet", `operator ${id}${step ? ` · ${step}` : ""}`));
   }));
 }
 
@@ -223,7 +234,7 @@ function onKey(event) {
 function showOutage(verdict) {
   say("live", "not live", "state bad");
   say("verdict", verdict, "answer bad");
-  update(byId("problems"), [advice("The figures below are the last known ones.", "", "tinykv-ctl status")]);
+  update(byId("problems"), [advice("Clients that know their routes keep reading and writing raw keys. The figures below are the last known ones.", "", "tinykv-ctl status")]);
   document.querySelector("main").className = "outdated";
 }
 
@@ -242,13 +253,13 @@ function connect() {
     show(JSON.parse(data));
   });
   events.onerror = reconnect;
-  on("leaderless", () => showOutage("The placement driver has no leader"));
+  on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader"));
   on("message", (state) => {
     samples = [...samples, ...state.samples].slice(-3_600_000 / SAMPLE_MS);
     say("live", "live", "state good");
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
-    for (const show of [showHealth, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
+    for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
     if (state.samples.length) showCharts();
   });
 }

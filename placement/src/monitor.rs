@@ -7,6 +7,7 @@
 mod bands;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -36,6 +37,7 @@ pub(crate) struct Monitor {
     leaders: BTreeMap<GroupId, StoreId>,
     /// The time each problem was first seen, by problem id.
     problems: BTreeMap<String, u64>,
+    pub(crate) usages: usage::Usages,
 }
 
 #[derive(Debug, Serialize)]
@@ -143,6 +145,7 @@ impl Monitor {
     pub(crate) fn pause(&mut self) {
         self.leaders.clear();
         self.problems.clear();
+        self.usages.record(Vec::new());
     }
 
     pub(crate) fn samples_after(&self, at_ms: u64) -> impl Iterator<Item = &Sample> {

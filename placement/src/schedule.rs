@@ -41,6 +41,7 @@ mod running;
 mod safety;
 mod scatter;
 mod scores;
+mod sentence;
 mod shortfall;
 mod step;
 mod store_bytes;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tinykv_proto::explain::SampleRequest;
 use tinykv_proto::explain::activity_client::ActivityClient;
+use tinykv_proto::explain::process_client::ProcessClient;
+use tinykv_proto::explain::{ExamineRequest, SampleRequest};
 use tinykv_proto::placement::placement_server::Placement;
 use tinykv_proto::placement::{
     DashboardRequest, DashboardResponse, MemberStanding, OverviewRequest, OverviewResponse,
@@ -22,7 +23,7 @@ use crate::feeds::Feeds;
 use crate::integrity::Integrity;
 use crate::monitor::SAMPLE_INTERVAL;
 use crate::network::Network;
-use crate::problems::{self, Probes, Problem};
+use crate::problems::{self, Probes, Problem, Verdict};
 use crate::rules::RuleSummary;
 use crate::schedule::{MoveSpeed, Operator};
 use crate::view::StoreState;
@@ -80,7 +81,23 @@ impl Service {
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let (integrity, rules) = (Integrity::of(&overview), RuleSummary::all(&overview));
+        let verdict = Verdict::new(&overview, &problems);
+        let silence_ms_max = overview
+            .settings
+            .unwrap_or_default()
+            .store_disconnected_after_ms;
+        let members = Vec::from_iter(self.member_statuses().await.iter().map(|it| {
+            let state = match it.standing() {
+                _ if it.leads => "leader",
+                _ if it.silent_ms > silence_ms_max => "silent",
+                MemberStanding::Voting => "follower",
+                MemberStanding::Joining => "joining",
+                _ => "leaving",
+            };
+            json!({"name": it.name, "address": it.url, "state": state})
+        }));
         let mut monitor = self.shared.monitor.lock();
+        let usages = json!(monitor.usages.request(now_ms));
         let (since, backups) = (
             monitor.track_problems(&problems, now_ms).clone(),
             overview.backups.unwrap_or_default(),
@@ -92,11 +109,14 @@ impl Service {
         let event = json!({
             "now_ms": now_ms,
             "cluster_id": self.cluster_id()?.to_string(),
+            "verdict": verdict,
             "problems": problems,
+            "members": members,
+            "usages": usages,
             "since_ms": since,
             "regions": overview.regions_total,
             "regions_complete": overview.regions_complete,
-            "regions_unavailable": overview.regions_without_majority,
+            "regions_unavailable": verdict.unavailable,
             "can_forecast": monitor.can_forecast(),
             "replicas": overview.settings.unwrap_or_default().replicas_wanted,
             "backup_age_ms": backups.completed_age_ms,
@@ -131,26 +151,61 @@ impl Service {
             .into_iter()
             .filter(|it| StoreState::from_name(&it.state).is_running());
         let stores: Vec<_> = heard.filter_map(|it| it.store).collect();
-        channels.retain(|address, _| stores.iter().any(|it| it.address == *address));
         let cluster = self.cluster_id().ok()?;
-        let calls = stores.into_iter().map(|store| {
-            let channel = channels
-                .entry(store.address)
-                .or_insert_with_key(|it| connect(it, credentials))
-                .clone()
-                .to(Recipient::store(cluster, store.id));
-            async move {
+        let wants_usage = self
+            .shared
+            .monitor
+            .lock()
+            .usages
+            .are_wanted(self.group().time_ms());
+        let members = overview
+            .members
+            .iter()
+            .filter_map(|it| it.client_urls.first())
+            .filter(|_| wants_usage);
+        let members = members.map(|url| (url, Recipient::Placement { cluster }));
+        let all = stores
+            .iter()
+            .map(|it| (&it.address, Recipient::store(cluster, it.id)))
+            .chain(members);
+        let mut earlier = std::mem::take(channels);
+        channels.extend(all.map(|(address, recipient)| {
+            let channel = earlier
+                .remove(address)
+                .unwrap_or_else(|| connect(address, credentials));
+            (address.clone(), channel.to(recipient))
+        }));
+        let channels = &*channels;
+        let samples = stores.iter().map(|store| async move {
+            let mut client = ActivityClient::new(
+                channels[&store.address]
+                    .clone()
+                    .to(Recipient::store(cluster, store.id)),
+            );
+            let answer = self
+                .group()
+                .with_timeout(RESPONSE_TIMEOUT, client.sample(SampleRequest {}))
+                .await?;
+            Some((StoreId(store.id), answer.ok()?.into_inner()))
+        });
+        let usages = channels
+            .iter()
+            .filter(|_| wants_usage)
+            .map(|(address, channel)| async move {
+                let mut client = ProcessClient::new(channel.clone());
                 let answer = self
                     .group()
-                    .with_timeout(
-                        RESPONSE_TIMEOUT,
-                        ActivityClient::new(channel).sample(SampleRequest {}),
-                    )
+                    .with_timeout(RESPONSE_TIMEOUT, client.examine(ExamineRequest::default()))
                     .await?;
-                Some((StoreId(store.id), answer.ok()?.into_inner()))
-            }
-        });
-        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+                Some((address.clone(), answer.ok()?.into_inner()))
+            });
+        let (answers, usages) = tokio::join!(join_all(samples), join_all(usages));
+        self.shared
+            .monitor
+            .lock()
+            .usages
+            .record(usages.into_iter().flatten().collect());
+        let answers = Vec::from_iter(answers.into_iter().flatten());
         let (settings, now) = (*self.group().state().read().settings(), self.group().now());
         let now_ms = self.group().time_ms();
         leadership.update_coordinator(|coordinator| {
@@ -207,6 +262,7 @@ fn operators(coordinator: &Coordinator, now: Duration) -> Vec<Value> {
         json!({
             "id": it.id, "region": it.region.0, "kind": it.action.name(), "reason": it.reason.to_string(),
             "step": it.remaining_steps().first().map(ToString::to_string), "state": state, "ms": to_millis(time),
+            "sentence": it.sentence(),
         })
     };
     let speed = MoveSpeed::of(coordinator.ended_operators());

@@ -22,6 +22,11 @@ pub struct Vitals {
     pub open_files: u64,
     #[prost(uint64, tag = "6")]
     pub open_files_max: u64,
+    /// Processor time since startup. An older release omits it.
+    #[prost(uint64, optional, tag = "7")]
+    pub cpu_us: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "8")]
+    pub resident_bytes: u64,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

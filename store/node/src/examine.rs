@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use tinykv_process::descriptors;
 use tinykv_process::logging::{self, LogLevel};
+use tinykv_process::memory::resident_bytes;
 use tinykv_process::program;
 use tinykv_process::security::Session;
 use tinykv_proto::explain::process_server::Process;
@@ -12,6 +13,7 @@ use tinykv_replica::StateMachine;
 use tonic::{Request, Response, Status};
 
 use crate::handle::NodeHandle;
+use crate::scrape::process::cpu_seconds;
 
 #[tonic::async_trait]
 impl<S: StateMachine> Process for NodeHandle<S> {
@@ -42,6 +44,8 @@ impl<S: StateMachine> Process for NodeHandle<S> {
                 .and_then(Result::ok)
                 .map_or(open_files_max, |count| count as u64),
             open_files_max,
+            cpu_us: Some((cpu_seconds() * 1e6) as u64),
+            resident_bytes: resident_bytes().unwrap_or_default(),
             wall_clock_ms: self.inner.env.wall_clock().as_millis() as u64,
         }))
     }

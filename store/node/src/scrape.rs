@@ -1,7 +1,7 @@
 //! Registers a node's metrics for `/metrics`, and reads those that are stored elsewhere at each scrape.
 
 mod engine;
-mod process;
+pub(crate) mod process;
 
 use std::fmt;
 use std::time::Duration;

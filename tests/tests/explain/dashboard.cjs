@@ -30,7 +30,9 @@ async function drive(page) {
   await page.goto(`http://${address}/dashboard/`);
   await shows("#live", /^live$/);
   const live = await page.evaluate(() => performance.now());
-  await shows("#verdict", "All is well: 3 stores");
+  await shows("#verdict", /^all keys are served$/);
+  await shows("#processes", /placement-2leaderCPU [\d.]+ % · memory \d.*Store \d+upCPU \d/);
+  await shows("#operators", /Region \d+ \w+.*, because \w+/);
   // Among many regions it shares its band.
   await shows("#cell", process.env.TINYKV_TEST_REGIONS > 48 ? "busiest of" : markup);
   await shows("#cell", /leaderstore \d+.*clients127.0.0.1/);
@@ -57,9 +59,9 @@ async function drive(page) {
 
   await tell("kill a store");
   await shows("#problems", /is disconnected.*since \d.*tinykv-ctl explain store/);
-  await shows("#verdict", /^1 problem$/);
-  await shows("#risk", "without all replicas, but available");
-  await shows("#safety", "complete regions0 of");
+  await shows("#verdict", /^all keys are served, but .* degraded$/);
+  await shows("#risk", "with fewer replicas");
+  await shows("#safety", "healthy regions0 of");
   await shoot("troubled");
   await tell("kill the leader");
   await shows("#verdict", "has no leader");

@@ -29,7 +29,7 @@ impl Collector for ProcessCollector {
 }
 
 /// Returns the user and system CPU time of all threads, in seconds.
-fn cpu_seconds() -> f64 {
+pub(crate) fn cpu_seconds() -> f64 {
     let mut usage = MaybeUninit::<libc::rusage>::zeroed();
     // SAFETY: the pointer is valid for writes, and all zeros is a valid `rusage`.
     let usage = unsafe {
