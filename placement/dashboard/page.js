@@ -1,6 +1,7 @@
 // Fills the page from the cluster's events. Text from the cluster only ever becomes text nodes.
 
 import { SAMPLE_MS, drawHeat, drawLatency, drawRates } from "./charts.js";
+import { MapView } from "./map.js";
 import { bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
 
 const DAY_MS = 86_400_000;
@@ -238,14 +239,18 @@ function showOutage(verdict) {
   document.querySelector("main").className = "outdated";
 }
 
+const map = new MapView({ byId, tag, update, bytes, count, duration, key, number }, connect);
+let events, silence;
+
 function connect() {
-  const events = new EventSource(`dashboard/events?after=${samples.at(-1)?.at_ms ?? 0}`);
-  let silence;
+  clearTimeout(silence);
+  events?.close();
+  events = new EventSource(`dashboard/events?after=${samples.at(-1)?.at_ms ?? 0}&map=${encodeURIComponent(map.query())}`);
   const reconnect = () => {
     clearTimeout(silence);
     events.close();
     showOutage("This member does not answer");
-    setTimeout(connect, 2000);
+    silence = setTimeout(connect, 2000);
   };
   const on = (name, show) => events.addEventListener(name, ({ data }) => {
     clearTimeout(silence);
@@ -260,6 +265,7 @@ function connect() {
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
     for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
+    map.show(state);
     if (state.samples.length) showCharts();
   });
 }

@@ -20,6 +20,7 @@ mod kept_prefixes;
 mod keyspaces;
 mod lock_waits;
 mod losses;
+mod map;
 mod member_calls;
 mod members;
 mod operators;
@@ -59,6 +60,7 @@ use crate::state::Refusal;
 use client_kind::ClientKinds;
 
 pub(crate) use explain::refused_stores;
+pub(crate) use map::MapQuery;
 pub(crate) use overview::{count_regions, count_stores};
 pub(crate) use zones::{lag_bytes, zones};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::RawQuery;
-use axum::http::{StatusCode, header};
+use axum::extract::Query;
+use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
@@ -19,8 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
 use super::LeaderProxy;
+use crate::service::MapQuery;
 
-const FILES: [(&str, &str, &str); 5] = [
+const FILES: [(&str, &str, &str); 6] = [
     ("", "html", include_str!("../../dashboard/index.html")),
     (
         "/style.css",
@@ -36,6 +37,11 @@ const FILES: [(&str, &str, &str); 5] = [
         "/charts.js",
         "javascript",
         include_str!("../../dashboard/charts.js"),
+    ),
+    (
+        "/map.js",
+        "javascript",
+        include_str!("../../dashboard/map.js"),
     ),
     (
         "/text.js",
@@ -62,7 +68,7 @@ pub(super) fn router(leader: LeaderProxy) -> Router {
         )
         .route(
             "/dashboard/events",
-            get(move |RawQuery(query)| async move { serve_events(leader, places, query) }),
+            get(move |uri: Uri| async move { serve_events(leader, places, &uri) }),
         );
     FILES
         .into_iter()
@@ -76,11 +82,14 @@ pub(super) fn router(leader: LeaderProxy) -> Router {
         })
 }
 
-fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, query: Option<String>) -> Response {
-    let Some(after_ms) = query.map_or(Some(0), |it| it.strip_prefix("after=")?.parse().ok()) else {
+fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, uri: &Uri) -> Response {
+    let query = Query::<EventsQuery>::try_from_uri(uri).ok();
+    let Some(Query(query)) =
+        query.filter(|it| it.map.is_empty() || serde_json::from_str::<MapQuery>(&it.map).is_ok())
+    else {
         return (
             StatusCode::BAD_REQUEST,
-            "the only query is after=MILLISECONDS, counted from 1970\n",
+            "the only query is after=MILLISECONDS, counted from 1970, with the page's own map=JSON\n",
         )
             .into_response();
     };
@@ -95,7 +104,7 @@ fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, query: Option<Strin
     let page = Page {
         leader,
         leader_client: None,
-        after_ms,
+        query,
         pause: Duration::ZERO,
         _permit: _place,
     };
@@ -105,12 +114,21 @@ fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, query: Option<Strin
     Sse::new(events.take_until(async move { stop.requested().await })).into_response()
 }
 
+#[derive(Default, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct EventsQuery {
+    /// The time of the last sample that the page has.
+    after: u64,
+    /// A [`MapQuery`] in JSON.
+    map: String,
+}
+
 /// The state of one open dashboard page.
 struct Page {
     leader: LeaderProxy,
     /// The connection to the member that responded last, unless that was this member.
     leader_client: Option<Channel>,
-    after_ms: u64,
+    query: EventsQuery,
     pause: Duration,
     _permit: OwnedSemaphorePermit,
 }
@@ -122,7 +140,7 @@ impl Page {
             self.leader_client = None;
             return Event::default().event("leaderless").data("{}");
         };
-        self.after_ms = answer.last_ms;
+        self.query.after = answer.last_ms;
         if answer.has_more {
             self.pause = Duration::ZERO;
         }
@@ -140,7 +158,8 @@ impl Page {
         ) = (
             &self.leader,
             DashboardRequest {
-                after_ms: self.after_ms,
+                after_ms: self.query.after,
+                map_query: self.query.map.clone(),
             },
         );
         if self.leader_client.is_none() {

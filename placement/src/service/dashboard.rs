@@ -17,7 +17,7 @@ use tinykv_replica::StoreId;
 use tinykv_tls::{Channel, Credentials, Recipient};
 use tonic::{Request, Status};
 
-use super::{Leader, Service, to_millis};
+use super::{Leader, MapQuery, Service, to_millis};
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
 use crate::integrity::Integrity;
@@ -81,6 +81,16 @@ impl Service {
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let (integrity, rules) = (Integrity::of(&overview), RuleSummary::all(&overview));
+        let map = serde_json::from_str(&request.map_query)
+            .ok()
+            .map(|query: MapQuery| {
+                // Lock order: the state, then the coordinator.
+                query.answer(
+                    &self.group().state().read(),
+                    &leadership.coordinator(),
+                    self.group().now(),
+                )
+            });
         let verdict = Verdict::new(&overview, &problems);
         let silence_ms_max = overview
             .settings
@@ -111,6 +121,7 @@ impl Service {
             "cluster_id": self.cluster_id()?.to_string(),
             "verdict": verdict,
             "problems": problems,
+            "map": map,
             "members": members,
             "usages": usages,
             "since_ms": since,

@@ -138,7 +138,11 @@ pub(crate) fn refused_stores(coordinator: &Coordinator, now: Duration) -> Vec<Re
 }
 
 /// Returns the decisions about `subject`, oldest first.
-fn decisions(coordinator: &Coordinator, subject: Option<Subject>, now: Duration) -> Vec<Decision> {
+pub(super) fn decisions(
+    coordinator: &Coordinator,
+    subject: Option<Subject>,
+    now: Duration,
+) -> Vec<Decision> {
     let is_meant = |operator: &Operator| match subject {
         Some(Subject::RegionId(id)) => operator.involves(GroupId(id)),
         Some(Subject::StoreId(id)) => operator

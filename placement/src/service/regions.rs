@@ -53,7 +53,11 @@ impl LocatedRegion {
 }
 
 /// Returns the region that contains `key`, in the client's key encoding.
-fn region_containing<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
+pub(super) fn region_containing<'a>(
+    routes: &'a Routes,
+    key: &[u8],
+    key_view: KeyView,
+) -> Option<&'a Region> {
     let contains =
         |region: &&Region| Bounds::new(&region.start, &region.end).contains_as(key_view, key);
     let candidate = routes.containing(key);

@@ -1209,10 +1209,13 @@ pub struct SimulateResponse {
     pub forecast: ::core::option::Option<super::explain::Forecast>,
 }
 /// Requests the cluster's state and the samples after a given time.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DashboardRequest {
     #[prost(uint64, tag = "1")]
     pub after_ms: u64,
+    /// The part of the map to show and the selection, in JSON; empty for no map.
+    #[prost(string, tag = "2")]
+    pub map_query: ::prost::alloc::string::String,
 }
 /// One event for the dashboard page.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

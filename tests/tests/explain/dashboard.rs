@@ -26,6 +26,9 @@ async fn the_dashboard_shows_the_cluster_state() {
     let planned = planned(3, 3).with_store_arguments(&["--region-split-qps", "0"]);
     let mut cluster = scenario::start(planned).await.expect("it starts");
     cluster.json("member leader transfer placement-2");
+    for (store, zone) in cluster.stores().iter().zip(["b", "c", "a"]) {
+        cluster.json(&format!("store label {store} zone={zone}"));
+    }
     let follower = cluster.placements()[0].clone();
     assert!(
         http::get(&follower, "/pd/api/v1/regions")
@@ -105,6 +108,7 @@ async fn the_dashboard_shows_the_cluster_state() {
                 watchers.push(watch.stdout(Stdio::null()).spawn().expect("it starts"));
             }
             "kill a store" => cluster.kill(Node::Store(0)).expect("killed"),
+            "kill a second store" => cluster.kill(Node::Store(1)).expect("killed"),
             "kill the leader" => {
                 (1..3).for_each(|at| cluster.kill(Node::Placement(at)).expect("killed"))
             }

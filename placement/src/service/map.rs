@@ -1,0 +1,174 @@
+//! The dashboard's map of regions on stores, and the details of a selected region or store.
+//!
+//! Adjacent regions share a column, so the size of a map does not depend on their number.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tinykv_keys::{KeyView, memcomparable};
+use tinykv_proto::placement::explain_request::Subject;
+use tinykv_raft::GroupId;
+use tinykv_replica::{PeerRole, StoreId};
+
+use super::explain::decisions;
+use super::regions::region_containing;
+use crate::coordinator::Coordinator;
+use crate::schedule::{Action, Cluster, ClusterModel, Health};
+use crate::state::State;
+use crate::view::RegionView;
+
+const COLUMNS_MAX: usize = 48;
+/// Number of bytes shown of a bound.
+const BOUND_BYTES_MAX: usize = 96;
+/// Number of recent events in the details.
+const EVENTS_MAX: usize = 5;
+
+/// The part of the map that a page shows, and its selection.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct MapQuery {
+    /// The number of columns that fit.
+    columns: usize,
+    /// The position of the first region in key order, and the number of regions. All by default.
+    window: Option<(usize, usize)>,
+    /// Selects the region of a key, and moves the window to it.
+    key: Option<Vec<u8>>,
+    region: Option<u64>,
+    store: Option<u64>,
+}
+
+/// One or more adjacent regions.
+#[derive(Debug, Default, Serialize)]
+struct Column {
+    /// The id of the first region.
+    region: u64,
+    regions: usize,
+    /// The bounds, in hexadecimal.
+    start: String,
+    end: String,
+    bytes: u64,
+    degraded: usize,
+    unavailable: usize,
+    is_selected: bool,
+    /// The replicas, by store.
+    cells: BTreeMap<u64, Cell>,
+}
+
+/// The numbers of a column's replicas on one store.
+#[derive(Debug, Default, Serialize)]
+struct Cell {
+    replicas: usize,
+    leaders: usize,
+    faulty: usize,
+    arriving: usize,
+    leaving: usize,
+}
+
+impl MapQuery {
+    pub(super) fn answer(&self, state: &State, coordinator: &Coordinator, now: Duration) -> Value {
+        let (view, routes) = (coordinator.view(), state.routes());
+        let cluster = Cluster::new(view, state.settings(), now);
+        let all = Vec::from_iter(
+            routes
+                .iter_from(b"")
+                .filter_map(|it| view.regions.get(&it.id)),
+        );
+        let selected = match &self.key {
+            Some(key) => region_containing(routes, key, KeyView::Raw).map(|it| it.id),
+            None => self.region.map(GroupId),
+        };
+        let position = selected.and_then(|id| all.iter().position(|it| it.region.id == id));
+        let columns_max = self.columns.clamp(2, COLUMNS_MAX);
+        let (first, count) = match position.filter(|_| self.key.is_some()) {
+            Some(position) => (position.saturating_sub(columns_max / 2), columns_max),
+            None => self.window.unwrap_or((0, all.len())),
+        };
+        let count = count.min(all.len());
+        let first = first.min(all.len() - count);
+        let groups = all[first..][..count].chunks(count.div_ceil(columns_max).max(1));
+        let columns = Vec::from_iter(groups.map(|it| Column::new(cluster, view, it, selected)));
+
+        let region = position.map(|it| all[it]).map(|it| {
+            json!({
+                "id": it.region.id.0, "start": to_hex(&it.region.start), "end": to_hex(&it.region.end),
+                "bytes": it.stats.size_bytes, "keys": it.stats.keys, "notes": cluster.region_notes(it),
+                "events": events(coordinator, Subject::RegionId(it.region.id.0), now),
+            })
+        });
+        let store = self.store.and_then(|id| {
+            let notes = cluster.store_notes(view.stores.get(&StoreId(id))?);
+            Some(json!({"id": id, "notes": notes, "events": events(coordinator, Subject::StoreId(id), now)}))
+        });
+        json!({"first": first, "count": count, "total": all.len(), "columns": columns, "region": region, "store": store})
+    }
+}
+
+impl Column {
+    fn new(
+        cluster: Cluster<'_>,
+        view: &ClusterModel,
+        regions: &[&RegionView],
+        selected: Option<GroupId>,
+    ) -> Column {
+        let mut column = Column {
+            region: regions[0].region.id.0,
+            regions: regions.len(),
+            start: to_hex(&regions[0].region.start),
+            end: to_hex(&regions[regions.len() - 1].region.end),
+            ..Column::default()
+        };
+        for known in regions {
+            let (id, health) = (known.region.id, cluster.health(known));
+            let is_unavailable = matches!(health, Health::Unavailable(_));
+            column.bytes += known.stats.size_bytes;
+            column.degraded += usize::from(health == Health::Degraded);
+            column.unavailable += usize::from(is_unavailable);
+            column.is_selected |= selected == Some(id);
+            let leaving = view.operators.get(&id).and_then(|it| match it.action {
+                Action::ReplaceReplica { from, .. } | Action::RemovePeer { from, .. } => Some(from),
+                _ => None,
+            });
+            for peer in &known.region.peers {
+                let cell = column.cells.entry(peer.store.0).or_default();
+                let (is_leaving, is_learner) =
+                    (leaving == Some(peer.store), peer.role == PeerRole::Learner);
+                cell.replicas += 1;
+                cell.leaders +=
+                    usize::from(!is_unavailable && known.leader.is_some_and(|it| it.id == peer.id));
+                cell.faulty += usize::from(!is_learner && cluster.fault(known, *peer).is_some());
+                cell.arriving += usize::from(is_learner && !is_leaving);
+                cell.leaving += usize::from(is_leaving);
+            }
+        }
+        column
+    }
+}
+
+/// Returns the latest operators and refusals, newest first.
+fn events(coordinator: &Coordinator, subject: Subject, now: Duration) -> Vec<Value> {
+    let recent = decisions(coordinator, Some(subject), now)
+        .into_iter()
+        .rev()
+        .take(EVENTS_MAX);
+    Vec::from_iter(recent.map(|decision| {
+        let ended = coordinator.ended_operators().map(|it| &it.operator);
+        let operator = coordinator
+            .view()
+            .operators
+            .values()
+            .chain(ended)
+            .find(|it| it.id == decision.id);
+        let text = operator.map_or(decision.outcome, crate::schedule::Operator::sentence);
+        json!({"text": text, "state": decision.state, "age_ms": decision.age_ms})
+    }))
+}
+
+/// Returns the start of the user's key at a bound.
+fn to_hex(bound: &Bytes) -> String {
+    let mut key = memcomparable::decode(bound).map_or_else(|| bound.clone(), Bytes::from);
+    key.truncate(BOUND_BYTES_MAX);
+    format!("{key:x}")
+}
