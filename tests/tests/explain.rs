@@ -5,6 +5,7 @@ mod advice;
 mod calls;
 mod dashboard;
 mod mistakes;
+mod outages;
 mod reasons;
 mod rules;
 mod transcript;

@@ -29,11 +29,23 @@ fn stores_cut_off_from_placement_are_not_reported_as_lost() {
         separate(1);
         let status = until_printed(cluster, "status", "placement hears from at most half");
         assert!(
-            status.contains("runs, but does not reach placement") && !status.contains("recover"),
+            status.contains("keys may still be served")
+                && status.contains("runs, but does not reach placement")
+                && !status.contains("recover"),
             "{status}"
         );
         assert_eq!(redis(cluster, 1, "SET key 1"), Answer::ok());
         assert_eq!([0, 1, 2].map(|it| page(cluster, it, "/health")), [200; 3]);
+    });
+}
+
+#[test]
+fn stores_that_reach_only_placement_serve_no_keys() {
+    on_hosts(1, |cluster, network| {
+        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+            network.separate(Node::Store(one), Node::Store(other));
+        }
+        until_printed(cluster, "status", "no keys are served");
     });
 }
 
