@@ -69,3 +69,23 @@ tests:
             exp_annotations:
               summary: "the disk of a is nearly full: it refuses writes"
               runbook: docs/troubleshooting.md#a-disk-is-full
+  # A move, then one store down, then two.
+  - interval: 1h
+    input_series:
+      - series: tinykv_placement_regions
+        values: 6x14
+      - series: tinykv_placement_regions_complete
+        values: 5x4 0x9
+      - series: tinykv_placement_regions_degraded
+        values: 0x4 6x4 0x4
+      - series: tinykv_placement_regions_unavailable
+        values: 0x9 6x4
+    promql_expr_test:
+      - expr: &regions count by (alertname) (ALERTS{alertname=~"TinykvRegions.*", alertstate="firing"})
+        eval_time: 4h
+      - expr: *regions
+        eval_time: 9h
+        exp_samples: [{ labels: '{alertname="TinykvRegionsIncomplete"}', value: 1 }]
+      - expr: *regions
+        eval_time: 14h
+        exp_samples: [{ labels: '{alertname="TinykvRegionsUnavailable"}', value: 1 }]

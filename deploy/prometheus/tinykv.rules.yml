@@ -19,13 +19,22 @@ groups:
         annotations:
           summary: "nobody leads the placement group: no new routes, no repairs"
           runbook: docs/troubleshooting.md#placement-has-no-leader
+      - alert: TinykvRegionsUnavailable
+        expr: max(tinykv_placement_regions_unavailable) > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "keys are not served: {{ $value }} regions are unavailable; see tinykv-ctl status"
+          runbook: docs/troubleshooting.md#regions-are-unavailable
       - alert: TinykvRegionsIncomplete
-        expr: max(tinykv_placement_regions - tinykv_placement_regions_complete) > 0
+        # The second operand serves during an upgrade.
+        expr: max(tinykv_placement_regions_degraded or tinykv_placement_regions - tinykv_placement_regions_complete) > 0
         for: 2m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} regions lack a replica"
+          summary: "{{ $value }} regions serve their keys, but are degraded; see tinykv-ctl status"
           runbook: docs/troubleshooting.md#regions-are-degraded
       - alert: TinykvStoreDown
         expr: max(tinykv_placement_stores_down) > 0
