@@ -5,6 +5,8 @@ use std::process::Command;
 
 use tinykv_cluster::{Cluster, Node};
 
+const STORES: usize = 4;
+
 /// Returns the commands of a page's console blocks, each with the output that is shown below it.
 fn commands(page: &str) -> Vec<(String, String)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
@@ -21,7 +23,7 @@ fn commands(page: &str) -> Vec<(String, String)> {
 
 /// Plans a cluster like a playground's, but on free ports. Its directory stands in for the clone.
 fn planned() -> Cluster {
-    let cluster = Cluster::new(crate::binary(), 1, 3).expect("a plan");
+    let cluster = Cluster::new(crate::binary(), 1, STORES).expect("a plan");
     let programs = cluster.log_dir().join("target/release");
     std::fs::create_dir_all(&programs).expect("a directory");
     std::os::unix::fs::symlink(cluster.binary(), programs.join("tinykv-ctl")).expect("a link");
@@ -42,6 +44,10 @@ fn run(cluster: &Cluster, line: &str, shown: &str) {
     assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
+        !line.contains("region find") || printed.contains(r#""state": "healthy""#),
+        "{line}: {printed}"
+    );
+    assert!(
         shown.is_empty() || printed.trim() == shown,
         "{line}: {printed}"
     );
@@ -50,20 +56,25 @@ fn run(cluster: &Cluster, line: &str, shown: &str) {
 #[test]
 fn the_commands_of_the_readme_and_the_backup_page_work() {
     let mut cluster = planned();
-    cluster.start_stores(3);
+    cluster.start_stores(STORES);
     cluster.ctl_ok(&["put", "orders/1", "tea"]);
     let backups = cluster.log_dir().join("backups");
 
     let mut all = [commands("README.md"), commands("docs/backup.md")].concat();
+    assert!(all[0].0.contains("playground --stores 4"), "{all:?}");
     // The test has its own cluster and a built program.
-    all.retain(|(line, _)| line.contains("tinykv-ctl ") && !line.contains("playground"));
+    all.retain(|(line, _)| line.contains("tinykv-ctl ") || line.starts_with("kill "));
     // Skip the clone commands, which use fixed ports. The guide test in `security` runs them in a
     // network namespace.
     all.retain(|(line, _)| !line.contains(" clone "));
     assert!(all.len() >= 12, "{all:?}");
     for (line, shown) in all {
         let line = line.replace("/mnt/backups", &backups.to_string_lossy());
-        run(&cluster, &line, &shown);
+        if line.starts_with("kill -9 PID") {
+            cluster.kill(Node::Store(STORES - 1)).expect("killed");
+        } else {
+            run(&cluster, &line, &shown);
+        }
     }
 }
 
@@ -73,12 +84,12 @@ fn the_commands_of_the_tutorial_print_what_it_shows() {
     let all = commands("docs/tutorial.md");
     assert!(all.len() >= 15, "{all:?}");
     for (line, shown) in all {
-        if let Some(data) = line.strip_prefix("tinykv-ctl playground --data-dir ") {
+        if let Some(data) = line.strip_prefix("tinykv-ctl playground --stores 4 --data-dir ") {
             std::fs::create_dir_all(cluster.log_dir().join(data)).expect("a directory");
             cluster.kill_all().expect("stopped");
-            cluster.start_stores(3);
+            cluster.start_stores(STORES);
         } else if line == "kill -9 PID" {
-            cluster.kill(Node::Store(2)).expect("killed");
+            cluster.kill(Node::Store(STORES - 1)).expect("killed");
         } else {
             run(&cluster, &line, &shown);
         }
