@@ -1,9 +1,8 @@
 # Three placement members and three stores, for trying it out on one machine:
 #   docker compose -f deploy/compose.yaml up --build --detach
 #   docker compose -f deploy/compose.yaml exec placement-1 tinykv-ctl status
-# Clients must reach the stores by the names they advertise (store-1:20160 …), so run them in this
-# network too: docker compose -f deploy/compose.yaml exec placement-1 tinykv-ctl put greeting hello
-# Redis clients need one store only: redis-cli -p 6380 works from the machine itself.
+# Each process advertises NAME.localhost and a port of its own. That is its container in this network,
+# and its published port on the host, so clients work in both places. See docs/containers.md.
 name: tinykv
 
 x-common: &common
@@ -11,9 +10,12 @@ x-common: &common
   restart: on-failure
   # Leaders are handed away first.
   stop_grace_period: 30s
-  # Connections and tables get their shares of it.
-  ulimits:
-    nofile: 65536
+  healthcheck:
+    test: curl --silent --show-error --fail-with-body --noproxy 0.0.0.0 http://$$TINYKV_ADDR/readyz
+    interval: 5s
+    timeout: 3s
+    retries: 3
+    start_period: 60s
 
 x-placement: &placement
   <<: *common
@@ -21,64 +23,80 @@ x-placement: &placement
   mem_limit: 256m
   command:
     - tinykv-placement
-    - --addr=0.0.0.0:2379
     - --data-dir=/data/placement
-    - --initial-cluster=placement-1=http://placement-1:2379,placement-2=http://placement-2:2379,placement-3=http://placement-3:2379
+    - --initial-cluster=placement-1=http://placement-1.localhost:2379,placement-2=http://placement-2.localhost:2380,placement-3=http://placement-3.localhost:2381
 
 x-store: &store
   <<: *common
-  mem_limit: 1g
+  mem_limit: ${STORE_MEMORY:-1g}
   depends_on: [placement-1, placement-2, placement-3]
   command:
     - tinykv-store
-    - --addr=0.0.0.0:20160
-    - --resp-addr=0.0.0.0:6380
-    - --placement=placement-1:2379,placement-2:2379,placement-3:2379
+    - --placement=placement-1.localhost:2379,placement-2.localhost:2380,placement-3.localhost:2381
     - --data-dir=/data/store
 
 services:
   placement-1:
     <<: *placement
+    container_name: placement-1.localhost
     build:
       context: ..
       dockerfile: deploy/Dockerfile
     environment:
       TINYKV_NAME: placement-1
-      TINYKV_ADVERTISE_ADDR: placement-1:2379
+      TINYKV_ADDR: 0.0.0.0:2379
+      TINYKV_ADVERTISE_ADDR: placement-1.localhost:2379
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["placement-1:/data"]
 
   placement-2:
     <<: *placement
+    container_name: placement-2.localhost
     environment:
       TINYKV_NAME: placement-2
-      TINYKV_ADVERTISE_ADDR: placement-2:2379
+      TINYKV_ADDR: 0.0.0.0:2380
+      TINYKV_ADVERTISE_ADDR: placement-2.localhost:2380
+    ports: ["127.0.0.1:2380:2380"]
     volumes: ["placement-2:/data"]
 
   placement-3:
     <<: *placement
+    container_name: placement-3.localhost
     environment:
       TINYKV_NAME: placement-3
-      TINYKV_ADVERTISE_ADDR: placement-3:2379
+      TINYKV_ADDR: 0.0.0.0:2381
+      TINYKV_ADVERTISE_ADDR: placement-3.localhost:2381
+    ports: ["127.0.0.1:2381:2381"]
     volumes: ["placement-3:/data"]
 
   store-1:
     <<: *store
+    container_name: store-1.localhost
     environment:
-      TINYKV_ADVERTISE_ADDR: store-1:20160
-    ports: ["127.0.0.1:6380:6380"]
+      TINYKV_ADDR: 0.0.0.0:20160
+      TINYKV_ADVERTISE_ADDR: store-1.localhost:20160
+      TINYKV_RESP_ADDR: 0.0.0.0:6380
+    ports: ["127.0.0.1:6380:6380", "127.0.0.1:20160:20160"]
     volumes: ["store-1:/data"]
 
   store-2:
     <<: *store
+    container_name: store-2.localhost
     environment:
-      TINYKV_ADVERTISE_ADDR: store-2:20160
+      TINYKV_ADDR: 0.0.0.0:20161
+      TINYKV_ADVERTISE_ADDR: store-2.localhost:20161
+      TINYKV_RESP_ADDR: 0.0.0.0:6381
+    ports: ["127.0.0.1:6381:6381", "127.0.0.1:20161:20161"]
     volumes: ["store-2:/data"]
 
   store-3:
     <<: *store
+    container_name: store-3.localhost
     environment:
-      TINYKV_ADVERTISE_ADDR: store-3:20160
+      TINYKV_ADDR: 0.0.0.0:20162
+      TINYKV_ADVERTISE_ADDR: store-3.localhost:20162
+      TINYKV_RESP_ADDR: 0.0.0.0:6382
+    ports: ["127.0.0.1:6382:6382", "127.0.0.1:20162:20162"]
     volumes: ["store-3:/data"]
 
   prometheus:

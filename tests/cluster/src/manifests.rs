@@ -99,7 +99,8 @@ pub async fn compose(binary: &Path, network: &mut Network) -> Outcome {
         if service["image"] != "tinykv" {
             continue;
         }
-        let site = network.publish(Host::Own(Node::Store(index)), name)?;
+        let host_name = text(&service["container_name"]);
+        let site = network.publish(Host::Own(Node::Store(index)), host_name)?;
         let mut container = Container::new(
             &image,
             name,
@@ -126,12 +127,13 @@ pub async fn compose(binary: &Path, network: &mut Network) -> Outcome {
     let (_, port) = text(&services["store-1"]["ports"][0])
         .rsplit_once(':')
         .ok_or("store-1 publishes no port")?;
-    until(async || {
-        match resp::Connection::open(&format!("store-1:{port}"))?.call(&["GET", "greeting"])? {
+    let address = format!("{}:{port}", text(&services["store-1"]["container_name"]));
+    until(
+        async || match resp::Connection::open(&address)?.call(&["GET", "greeting"])? {
             answer if answer == resp::Answer::bulk("hello") => Ok(()),
             answer => Err(format!("the Redis port answers {answer:?}").into()),
-        }
-    })
+        },
+    )
     .await
 }
 
