@@ -124,11 +124,12 @@ async fn a_drain_reports_its_blockers_and_can_be_cancelled_or_refused() {
     let (kind, sentence) = hand.refused_drain(first.id, Leaving::Begin).await;
     assert_eq!(kind, ErrorType::InvalidValue, "{sentence}");
     assert!(sentence.contains("add a store first"), "{sentence}");
+    // Once other stores have joined, an order for a new replica could precede the rejection.
+    let mut link = Link::open(&first, &regions[0], 5).await;
+    link.heard(&regions[0]).await;
     for _ in 0..3 {
         assert_eq!(error(placement.join().await.beat().await.header), None);
     }
-    let mut link = Link::open(&first, &regions[0], 5).await;
-    link.heard(&regions[0]).await;
     let begun = hand.drain(first.id, Leaving::Begin).await;
     assert!(begun.is_leaving);
     assert_eq!((begun.regions, begun.leaders), (6, 1));
