@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 use tinykv_keys::LimitError;
+use tinykv_proto::TOO_MANY_CONNECTIONS;
 
 use crate::attempts::{AttemptLog, Millis};
 
@@ -194,6 +195,18 @@ impl Error {
     #[deprecated(note = "use `attempts`")]
     pub fn story(&self) -> &AttemptLog {
         self.attempts()
+    }
+
+    /// Returns whether the same call may succeed later.
+    pub(crate) fn is_outage(&self) -> bool {
+        let Error::DefinitelyNot { reason, .. } = self else {
+            return true;
+        };
+        match reason {
+            Reason::Refused { message } => message == TOO_MANY_CONNECTIONS,
+            Reason::Invalid(_) | Reason::BadRequest { .. } => false,
+            _ => true,
+        }
     }
 
     /// Marks the error as not proving that earlier attempts had no effect.

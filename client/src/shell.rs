@@ -17,6 +17,8 @@ mod parts;
 mod rpc;
 mod silence;
 mod task;
+mod timestamp_stream;
+mod timestamps;
 mod upload_window;
 
 pub(crate) use clock::Clock;

@@ -5,7 +5,6 @@
 //! steps of a commit, and [`lock_status`] decides how to handle another transaction's lock. The other
 //! modules send the resulting requests, with the same calls, routes and retries as raw keys.
 //!
-//! * [`timestamps`]: allocates timestamps from placement, in batches.
 //! * [`cluster`]: the state shared by all transactions of a client.
 //! * [`lock_resolver`]: resolves or waits for other transactions' locks.
 //! * [`committer`]: executes a commit.
@@ -25,8 +24,6 @@ mod convert;
 mod held;
 mod lock_resolver;
 mod pessimistic;
-mod timestamp_stream;
-mod timestamps;
 
 mod destroy;
 mod history;

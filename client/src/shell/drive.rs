@@ -29,6 +29,7 @@ use super::lookup::{self, Located};
 use super::messages::Messages;
 use super::rpc::Rpc;
 use super::silence::CHECK_INTERVAL;
+use super::timestamps::Timestamps;
 use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, CallError, Link, PlacementRequest};
@@ -55,6 +56,7 @@ pub(crate) struct Driver {
     pub(super) connections: Arc<Connections>,
     pub(super) feed_pools: FeedPools,
     pub(crate) placement: Link,
+    pub(crate) timestamps: Timestamps,
     /// The view of region bounds that matches this client's keys.
     key_view: KeyView,
     /// Used when placement does not answer.
@@ -108,6 +110,7 @@ impl Driver {
                 KeyView::Raw | KeyView::Stored => KEY_VIEW_RAW,
             }),
             key_view,
+            timestamps: Timestamps::default(),
             connections,
             feed_pools: FeedPools::default(),
             own: fallback.as_deref().and_then(InProcess::of),
@@ -199,7 +202,7 @@ impl Driver {
         deadline: Duration,
         messages: &mut dyn Messages,
     ) -> Result<Arc<Route>, Error> {
-        let id = self.seeds.lock().next_u64();
+        let id = self.random();
         let span = debug_span!( "tinykv_call", request = %format_args!("{id:016x}"),
             call = name,
             attempts = Empty,
@@ -411,13 +414,18 @@ impl Driver {
 
     fn new_call(&self, access: Access, point: Point, deadline: Duration) -> Call {
         let now = self.now();
-        let seed = self.seeds.lock().next_u64();
+        let seed = self.random();
         Call::new(access, point, now, deadline.saturating_sub(now), seed)
+    }
+
+    /// Returns a random number that is no secret.
+    pub(crate) fn random(&self) -> u64 {
+        self.seeds.lock().next_u64()
     }
 
     /// Returns an independently seeded backoff, for retry loops outside a call.
     pub(crate) fn backoff(&self) -> Backoff {
-        Backoff::new(Random::new(self.seeds.lock().next_u64()))
+        Backoff::new(Random::new(self.random()))
     }
 
     /// Executes the steps of a call up to its next attempt.

@@ -1,4 +1,4 @@
-//! The state shared by a client's transactions: the driver, timestamps and the keyspace.
+//! The state shared by a client's transactions: the driver and the keyspace.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,6 @@ use tinykv_proto::kvrpcpb;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::timestamps::Timestamps;
 use super::{Timestamp, TransactionError, TransactionOptions};
 use crate::error::{Error, Reason};
 use crate::shell::Driver;
@@ -23,7 +22,6 @@ use crate::watch::Source;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) driver: Arc<Driver>,
-    timestamps: Timestamps,
     keyspace: Keyspace,
     /// The time limit of a call.
     limit: Duration,
@@ -59,7 +57,6 @@ impl Cluster {
         driver.connect(deadline).await?;
         Ok(Arc::new(Cluster {
             driver: Arc::new(driver),
-            timestamps: Timestamps::default(),
             keyspace,
             limit: options.deadline,
             background: Spawner::Tokio(Handle::current(), Mutex::default()),
@@ -70,7 +67,6 @@ impl Cluster {
     pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> Arc<Cluster> {
         Arc::new(Cluster {
             driver: Arc::new(Driver::simulated(Arc::clone(&host), KeyView::Encoded, seed)),
-            timestamps: Timestamps::default(),
             keyspace: Keyspace::default(),
             limit,
             background: Spawner::Simulated(host),
@@ -84,13 +80,7 @@ impl Cluster {
 
     /// Returns a timestamp later than all those allocated before this call.
     pub(crate) async fn now(&self, deadline: Duration) -> Result<Timestamp, Error> {
-        let Some(host) = &self.driver.host else {
-            return self.timestamps.allocate(&self.driver, deadline).await;
-        };
-        host.timestamp(deadline).await.ok_or_else(|| {
-            let cause = "no timestamp in time".to_owned();
-            Error::unsent(Reason::PlacementUnreachable { cause })
-        })
+        self.driver.timestamp(deadline).await
     }
 
     /// Ensures that all future commits have timestamps later than `at`.
@@ -99,7 +89,7 @@ impl Cluster {
         at: Timestamp,
         deadline: Duration,
     ) -> Result<(), Error> {
-        if self.timestamps.latest() < at {
+        if self.driver.timestamps.latest() < at {
             self.now(deadline).await?;
         }
         Ok(())

@@ -2,9 +2,7 @@
 
 use std::fmt;
 
-use tinykv_proto::TOO_MANY_CONNECTIONS;
-
-use crate::{Error, Reason};
+use crate::Error;
 
 /// The reason that a watch cannot start or continue. `Debug` prints the same text as `Display`.
 #[derive(Clone, thiserror::Error)]
@@ -86,18 +84,6 @@ pub enum WatchError {
     /// A call was refused, or the cluster was unavailable while the watch started.
     #[error(transparent)]
     Failed(#[from] Error),
-}
-
-/// Returns whether a failed read may succeed later.
-pub(super) fn is_outage(error: &Error) -> bool {
-    let Error::DefinitelyNot { reason, .. } = error else {
-        return true;
-    };
-    match reason {
-        Reason::Refused { message } => message == TOO_MANY_CONNECTIONS,
-        Reason::Invalid(_) | Reason::BadRequest { .. } => false,
-        _ => true,
-    }
 }
 
 /// Fails with the violation `what` unless a response is valid.

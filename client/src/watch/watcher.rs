@@ -16,7 +16,6 @@ use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use tinykv_proto::feed::Family;
 
 use super::cursors::Cursors;
-use super::error::is_outage;
 use super::page::{ClusterClock, Page, system_time};
 use super::position::Header;
 use super::read::Read;
@@ -171,7 +170,7 @@ impl Watcher {
         let step = match result.expect("the cursor with the lowest version never waits") {
             Err(Aborted) => Ok(None),
             Ok(Ok((read, Ok(page)))) => Ok(self.on_page(&read, page)),
-            Ok(Ok((mut read, Err(WatchError::Failed(error))))) if is_outage(&error) => {
+            Ok(Ok((mut read, Err(WatchError::Failed(error))))) if error.is_outage() => {
                 // A read that does not wait shows the end of the outage at once.
                 (read.wait, read.sent_at) = (Duration::ZERO, now);
                 self.send(read, Some(Box::new(error)));

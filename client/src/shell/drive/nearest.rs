@@ -34,7 +34,7 @@ impl Driver {
             Box::pin(self.measure(&route, due, now + patience)).await;
         }
         let mut call = self.new_call(Access::Read, point, deadline);
-        let random = self.seeds.lock().next_u64();
+        let random = self.random();
         if let Some(store) = self.distances.lock().nearest(&route, random) {
             call.prefer_replica(store, staleness_max);
         }

@@ -9,7 +9,6 @@ use parking_lot::RwLock;
 
 use super::CacheOptions;
 use super::contents::Contents;
-use crate::watch::error::is_outage;
 use crate::watch::page::ClusterClock;
 use crate::watch::{Batch, Source, Watch, WatchError, Watcher};
 
@@ -93,7 +92,7 @@ impl Updater {
             self.source.pause().await;
             match self.load().await {
                 Err(WatchError::HistoryGone { .. }) => {}
-                Err(WatchError::Failed(error)) if is_outage(&error) => {}
+                Err(WatchError::Failed(error)) if error.is_outage() => {}
                 result => return result,
             }
         }

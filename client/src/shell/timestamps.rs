@@ -11,8 +11,8 @@ use tokio::sync::Mutex as Turn;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::timeout_at;
 
-use super::Timestamp;
 use super::timestamp_stream::TimestampStream;
+use crate::Timestamp;
 use crate::error::{Error, Reason};
 use crate::shell::Driver;
 
@@ -35,13 +35,21 @@ pub(crate) struct Timestamps {
     latest: Mutex<Timestamp>,
 }
 
-impl Timestamps {
+impl Driver {
     /// Returns a timestamp later than all those allocated before this call.
-    pub(crate) async fn allocate(
-        &self,
-        driver: &Driver,
-        deadline: Duration,
-    ) -> Result<Timestamp, Error> {
+    pub(crate) async fn timestamp(&self, deadline: Duration) -> Result<Timestamp, Error> {
+        let Some(host) = &self.host else {
+            return self.timestamps.allocate(self, deadline).await;
+        };
+        host.timestamp(deadline).await.ok_or_else(|| {
+            let cause = "no timestamp in time".to_owned();
+            Error::unsent(Reason::PlacementUnreachable { cause })
+        })
+    }
+}
+
+impl Timestamps {
+    async fn allocate(&self, driver: &Driver, deadline: Duration) -> Result<Timestamp, Error> {
         loop {
             let (tell, mut told) = oneshot::channel();
             self.waiting.lock().push(tell);
