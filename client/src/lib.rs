@@ -93,8 +93,8 @@ pub use leader_calls::LeaderCalls;
 #[doc(inline)]
 pub use range::{Checksum, Scan};
 pub use raw::{
-    Condition, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions, RawClient,
-    ScanStream, Swap, WriteBatch,
+    Condition, Expect, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions,
+    RawClient, ScanStream, Swap, SwapExpiry, WriteBatch,
 };
 #[doc(hidden)]
 pub use raw::{EncodedSteps, Scope, StepsError};

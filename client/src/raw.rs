@@ -2,6 +2,7 @@
 
 mod atomic;
 mod batch;
+mod conditional;
 mod expiry;
 mod range;
 mod scan;
@@ -29,6 +30,7 @@ use crate::watch::Source;
 use crate::{Credentials, ReadFrom};
 
 pub use atomic::{Condition, PutOptions, Swap};
+pub use conditional::{Expect, SwapExpiry};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
 pub use steps::{EncodedSteps, Scope, StepsError};

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::RawClient;
 use crate::{
-    BatchError, Checksum, Error, Expired, Expiry, Location, PutOptions, RangeError, Scan, Swap,
+    BatchError, Checksum, Error, Expect, Expired, Expiry, Location, PutOptions, RangeError, Scan,
+    Swap, SwapExpiry,
 };
 
 /// Single-key calls.
@@ -63,6 +64,22 @@ impl RawClient {
         self.call(|client| async move { client.compare_and_swap(key, expected, new).await })
     }
 
+    /// See [`crate::RawClient::compare_and_swap_with`].
+    pub fn compare_and_swap_with(
+        &self,
+        key: impl Into<Bytes>,
+        expected: Option<Bytes>,
+        new: impl Into<Bytes>,
+        expiry: SwapExpiry,
+    ) -> Result<Swap, Error> {
+        let (key, new) = (key.into(), new.into());
+        self.call(|client| async move {
+            client
+                .compare_and_swap_with(key, expected, new, expiry)
+                .await
+        })
+    }
+
     /// See [`crate::RawClient::put_if`].
     pub fn put_if(
         &self,
@@ -115,6 +132,12 @@ impl RawClient {
     #[inline]
     pub fn write(&self, batch: crate::WriteBatch) -> Result<(), Error> {
         self.call(|client| async move { client.write(batch).await })
+    }
+
+    /// See [`crate::RawClient::write_if`].
+    #[inline]
+    pub fn write_if(&self, expected: Expect, batch: crate::WriteBatch) -> Result<bool, Error> {
+        self.call(|client| async move { client.write_if(expected, batch).await })
     }
 
     /// See [`crate::RawClient::batch_put`].

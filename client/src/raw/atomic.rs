@@ -47,6 +47,8 @@ pub struct Swap {
 
 impl RawClient {
     /// Replaces the value of a key if it equals `expected`. `None` expects the key to be absent.
+    ///
+    /// A swap **removes the key's expiry**. [`RawClient::compare_and_swap_with`] keeps or sets it.
     pub async fn compare_and_swap(
         &self,
         key: impl Into<Bytes>,

@@ -88,13 +88,7 @@ impl RawClient {
             Scope::AnyRegions => Box::pin(self.transact_anywhere(encoded)).await?,
             Scope::OneRegion | Scope::Keyspace => self.transact(encoded).await?,
         };
-        StepsOutcome::decode(&outcome).map_err(|error| {
-            let message = format!("the outcome cannot be read: {error}");
-            StepsError::Call(Error::Undetermined {
-                doubt: Doubt::Told { message },
-                story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
-            })
-        })
+        Ok(StepsOutcome::decode(&outcome).map_err(|error| unreadable_outcome(&error))?)
     }
 
     /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
@@ -179,5 +173,13 @@ impl RawClient {
                 Some((_, other)) => return Err(StepsError::Apart([first.clone(), other])),
             }
         }
+    }
+}
+
+pub(super) fn unreadable_outcome(cause: &dyn std::fmt::Display) -> Error {
+    let message = format!("the outcome cannot be read: {cause}");
+    Error::Undetermined {
+        doubt: Doubt::Told { message },
+        story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
     }
 }

@@ -51,6 +51,25 @@ impl WriteBatch {
         self.writes.push((key.into(), None, None));
         self
     }
+
+    /// Checks the limits of a request that has `bytes` beside this batch.
+    pub(super) fn into_mutations(self, mut bytes: usize) -> Result<Vec<RawMutation>, Error> {
+        let mut mutations = Vec::with_capacity(self.writes.len());
+        for (key, value, ttl) in self.writes {
+            let payload = value.as_deref().unwrap_or_default();
+            check_key(&key)?;
+            check_value(payload)?;
+            bytes += key.len() + payload.len();
+            let ttl_ms = ttl.map_or(Ok(0), ttl_ms)?;
+            mutations.push(RawMutation { key, value, ttl_ms });
+        }
+        if bytes > BYTES_MAX {
+            return Err(Error::bad_request(
+                "an atomic write batch must not be larger than 9 MiB",
+            ));
+        }
+        Ok(mutations)
+    }
 }
 
 impl RawClient {
@@ -60,20 +79,10 @@ impl RawClient {
     /// A batch within one region takes one log entry. A batch across regions locks its keys for a
     /// few milliseconds, so [`RawClient::batch_put`] is faster if the writes need not be atomic.
     pub async fn write(&self, batch: WriteBatch) -> Result<(), Error> {
-        let (mut request, mut bytes) = (RawWriteRequest::default(), 0);
-        for (key, value, ttl) in batch.writes {
-            let payload = value.as_deref().unwrap_or_default();
-            check_key(&key)?;
-            check_value(payload)?;
-            bytes += key.len() + payload.len();
-            let ttl_ms = ttl.map_or(Ok(0), ttl_ms)?;
-            request.mutations.push(RawMutation { key, value, ttl_ms });
-        }
-        if bytes > BYTES_MAX {
-            return Err(Error::bad_request(
-                "an atomic write batch must not be larger than 9 MiB",
-            ));
-        }
+        let request = RawWriteRequest {
+            mutations: batch.into_mutations(0)?,
+            ..RawWriteRequest::default()
+        };
         if let Some(lowest) = request.mutations.iter().map(|it| &it.key).min() {
             self.call(lowest, |_| request.clone()).await?;
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use tinykv_client::walk::Direction;
-use tinykv_client::{Condition, PutOptions, RawClient, ReadFrom, Scan as ScanRequest};
+use tinykv_client::{Condition, PutOptions, RawClient, ReadFrom, Scan as ScanRequest, SwapExpiry};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, JsonArray};
@@ -329,7 +329,7 @@ impl Checksum {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A successful swap removes the key's expiry. `expire` sets it again, but not atomically."
+    after_help = "A successful swap removes the key's expiry, unless --keep-ttl or --ttl is given."
 )]
 pub(crate) struct Cas {
     /// Key, in the format of --format
@@ -343,6 +343,12 @@ pub(crate) struct Cas {
     /// Write only if the key does not exist; give the new value only
     #[arg(long, conflicts_with = "new")]
     absent: bool,
+    /// New time to live, in seconds or with a unit, such as 10m
+    #[arg(long, value_name = "SECONDS", value_parser = tinykv_console::global::seconds)]
+    ttl: Option<Duration>,
+    /// Keep the key's expiry
+    #[arg(long, conflicts_with = "ttl")]
+    keep_ttl: bool,
 }
 
 impl Cas {
@@ -352,10 +358,18 @@ impl Cas {
             Some(new) => (Some(Bytes::from(self.expected)), new),
             None => (None, self.expected),
         };
-        let swap = global
-            .raw_client()
-            .compare_and_swap(key, expected, Bytes::from(new))
-            .await?;
+        let (client, kept) = (
+            global.raw_client(),
+            self.keep_ttl.then_some(SwapExpiry::Keep),
+        );
+        let swap = match self.ttl.map(SwapExpiry::In).or(kept) {
+            Some(expiry) => {
+                client
+                    .compare_and_swap_with(key, expected, new, expiry)
+                    .await?
+            }
+            None => client.compare_and_swap(key, expected, new).await?,
+        };
         if swap.swapped {
             global.print_result(&json!({ "swapped": true }), "OK");
             return Ok(());
