@@ -19,6 +19,7 @@
 
 // The calls are `#[inline]` or generic, so that only the programs that make them compile them.
 mod calls;
+mod lock;
 mod scan;
 mod watch;
 mod worker;
@@ -26,6 +27,7 @@ mod worker;
 use crate::{Error, Options, ReadFrom};
 use worker::Worker;
 
+pub use lock::{Holders, Lock};
 pub use scan::{ExpiryPages, Pairs};
 pub use watch::{Cache, Watcher};
 

@@ -16,6 +16,7 @@
 //! | read, write and [scan](Scan) keys | [`RawClient`] |
 //! | the same without an async runtime | [`blocking`] |
 //! | read and write several keys in a transaction | [`TransactionClient`] |
+//! | take a lock, or elect a leader | [`lock`] |
 //! | follow changes, or keep a local copy | [`watch`] |
 //!
 //! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. For a local
@@ -67,6 +68,8 @@ mod leader_calls;
 mod transaction;
 
 pub mod watch;
+
+pub mod lock;
 
 pub mod blocking;
 

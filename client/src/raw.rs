@@ -30,6 +30,7 @@ use crate::watch::Source;
 use crate::{Credentials, ReadFrom};
 
 pub use atomic::{Condition, PutOptions, Swap};
+pub(crate) use conditional::read_step;
 pub use conditional::{Expect, SwapExpiry};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
@@ -67,7 +68,7 @@ impl Default for Options {
 /// ends by its deadline ([`Options::deadline`]).
 #[derive(Clone, Debug)]
 pub struct RawClient {
-    driver: Arc<Driver>,
+    pub(crate) driver: Arc<Driver>,
     options: Options,
     read_from: ReadFrom,
 }
@@ -288,7 +289,7 @@ impl RawClient {
     }
 
     /// Returns the deadline of a call that starts now.
-    fn deadline(&self) -> Duration {
+    pub(crate) fn deadline(&self) -> Duration {
         self.driver.now() + self.options.deadline
     }
 }

@@ -8,6 +8,7 @@ use tinykv_command::steps::{
 };
 use tinykv_command::value::StoredValue;
 use tinykv_keys::{check_key, check_value};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::store::RawMutation;
 
 use super::expiry::ttl_ms;
@@ -125,7 +126,9 @@ impl RawClient {
             };
             let current = self.execute(reads, deadline).await?.unwrap_or_default();
             for (expected, current) in list.expected.iter_mut().zip(current) {
-                if payload(&expected.value) != payload(&current.previous) {
+                if payload(&expected.value) != payload(&current.previous)
+                    && !planted(Mutant::FenceRetriedBlindly)
+                {
                     return Ok(false);
                 }
                 expected.value = current.previous;

@@ -52,6 +52,10 @@ impl WriteBatch {
         self
     }
 
+    pub(crate) fn contains(&self, key: &Bytes) -> bool {
+        self.writes.iter().any(|(written, ..)| written == key)
+    }
+
     /// Checks the limits of a request that has `bytes` beside this batch.
     pub(super) fn into_mutations(self, mut bytes: usize) -> Result<Vec<RawMutation>, Error> {
         let mut mutations = Vec::with_capacity(self.writes.len());

@@ -24,6 +24,25 @@ impl Clock {
         self.origin.elapsed()
     }
 
+    /// Returns the time on a monotonic clock with another origin. On Linux it counts suspension.
+    pub(crate) fn uptime(self) -> Duration {
+        #[cfg(target_os = "linux")]
+        {
+            // SAFETY: zeros are a valid `timespec`, and the call only fills it.
+            let (result, time) = unsafe {
+                let mut time: libc::timespec = std::mem::zeroed();
+                (
+                    libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time),
+                    time,
+                )
+            };
+            if result == 0 {
+                return Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
+            }
+        }
+        self.now()
+    }
+
     /// Converts a time on this clock into a runtime instant.
     pub(crate) fn instant(self, time: Duration) -> Instant {
         self.origin + time

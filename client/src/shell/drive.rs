@@ -141,6 +141,13 @@ impl Driver {
         }
     }
 
+    /// Returns the time on the clock of leases. See [`Clock::uptime`].
+    pub(crate) fn uptime(&self) -> Duration {
+        self.host
+            .as_ref()
+            .map_or_else(|| self.clock.uptime(), |host| host.now())
+    }
+
     /// Waits until [`Driver::now`] has reached `time`.
     pub(crate) async fn sleep_until(&self, time: Duration) {
         match &self.host {

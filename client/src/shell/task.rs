@@ -19,11 +19,15 @@ impl Driver {
                 let _ = sender.send(result);
             }
         });
-        match &self.host {
-            Some(host) => host.spawn(run),
-            // The returned receiver controls the task, so the runtime's handle is not needed.
-            None => drop(Handle::current().spawn(run)),
-        }
+        self.spawn_detached(run);
         task
+    }
+
+    /// Like `spawn`, for a task that ends by itself after a channel to its owner has closed.
+    pub(crate) fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
+        match &self.host {
+            Some(host) => host.spawn(task),
+            None => drop(Handle::current().spawn(task)),
+        }
     }
 }

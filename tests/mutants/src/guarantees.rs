@@ -152,6 +152,14 @@ impl Mutant {
             Mutant::StoresUnasked => "M14, M16",
             Mutant::UnconfirmedVoterRemoved => "M10",
             Mutant::RoomIgnored | Mutant::LowStoreUnrelieved => "M17",
+            Mutant::TokenBeforeClaim => "K9",
+            Mutant::ClaimReused => "K9",
+            Mutant::TokenStoredUnconditionally => "K9, K10",
+            Mutant::RenewalUnconditional => "K12",
+            Mutant::ReleaseUnconditional => "K12",
+            Mutant::FenceCheckedEarlier => "K10",
+            Mutant::FenceRetriedBlindly => "K10",
+            Mutant::LockTimedFromReply => "K13",
         }
     }
 }

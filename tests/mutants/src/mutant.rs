@@ -356,6 +356,22 @@ pub enum Mutant {
     RoomIgnored,
     /// A store that is low on space keeps its replicas.
     LowStoreUnrelieved,
+    /// A lock's token is allocated before its key is claimed.
+    TokenBeforeClaim,
+    /// All claims of one acquisition are equal, so a late write of a token matches a later claim.
+    ClaimReused,
+    /// A lock's token is stored although its claim has expired.
+    TokenStoredUnconditionally,
+    /// A lock is renewed without comparing its value.
+    RenewalUnconditional,
+    /// A lock is released without comparing its value.
+    ReleaseUnconditional,
+    /// A fenced write checks its lock in an earlier request.
+    FenceCheckedEarlier,
+    /// A fenced write takes every change of its lock for a renewal.
+    FenceRetriedBlindly,
+    /// A lock's lease starts when a renewal is acknowledged instead of when it was sent.
+    LockTimedFromReply,
 }
 
 impl Mutant {
@@ -521,6 +537,14 @@ impl Mutant {
         Mutant::UnconfirmedVoterRemoved,
         Mutant::RoomIgnored,
         Mutant::LowStoreUnrelieved,
+        Mutant::TokenBeforeClaim,
+        Mutant::ClaimReused,
+        Mutant::TokenStoredUnconditionally,
+        Mutant::RenewalUnconditional,
+        Mutant::ReleaseUnconditional,
+        Mutant::FenceCheckedEarlier,
+        Mutant::FenceRetriedBlindly,
+        Mutant::LockTimedFromReply,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -1,0 +1,210 @@
+//! Acquires a lock in three steps:
+//!
+//! 1. Store a claim if the key is absent.
+//! 2. Get a timestamp from placement. It is the token.
+//! 3. Replace the claim with the same record and the token.
+//!
+//! The key had the claim throughout step 2, so any later holder gets a later timestamp (K9). No counter has
+//! to outlive the lock.
+//!
+//! Each attempt continues from the state in which it finds the key. An undetermined step therefore needs
+//! no special case, and a late claim of the same call is used rather than awaited.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::channel::oneshot;
+use tinykv_command::steps::When;
+use tinykv_mutants::{Mutant, planted};
+
+use super::key::{Entry, LockKey};
+use super::lease::Lease;
+use super::record::Record;
+use super::{Lock, LockError, LockOptions, Token};
+use crate::{Error, RawClient};
+
+/// The valid TTLs. A shorter one would not outlast an election.
+const TTLS: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(366 * 86_400);
+const LABEL_BYTES_MAX: usize = 64 << 10;
+
+type Reply = oneshot::Sender<Result<Lock, LockError>>;
+
+/// One call of `lock`.
+struct Acquisition {
+    key: LockKey,
+    ttl: Duration,
+    /// The last claim that was sent.
+    claim: Record,
+    /// The end of the wait for another holder.
+    wait_until: Duration,
+    /// Whether a store has answered, or may have stored a claim.
+    has_reached_key: bool,
+}
+
+/// Starts the task that acquires, renews and releases a lock. A cancelled caller interrupts no step, so it
+/// leaves no claim behind.
+pub(super) fn start(
+    client: &RawClient,
+    name: Bytes,
+    options: LockOptions,
+) -> Result<oneshot::Receiver<Result<Lock, LockError>>, Error> {
+    let (driver, LockOptions { ttl, label, wait }) = (&client.driver, options);
+    tinykv_keys::check_key(&name)?;
+    // A simulated run lasts only a few seconds.
+    if !TTLS.contains(&ttl) && driver.host.is_none() {
+        return Err(Error::bad_request(
+            "a lock's time to live must be between 2 seconds and a year",
+        ));
+    }
+    if label.len() > LABEL_BYTES_MAX {
+        return Err(Error::bad_request(
+            "a lock's label must not be longer than 64 KiB",
+        ));
+    }
+    let acquisition = Acquisition {
+        key: LockKey {
+            client: client.clone(),
+            name,
+        },
+        ttl,
+        claim: Record {
+            owner: driver.random(),
+            attempt: 0,
+            token: None,
+            label,
+        },
+        wait_until: driver.now().saturating_add(wait),
+        has_reached_key: false,
+    };
+    let (reply, result) = oneshot::channel();
+    driver.spawn_detached(Box::pin(acquisition.run(reply)));
+    Ok(result)
+}
+
+impl Acquisition {
+    async fn run(mut self, reply: Reply) {
+        match Box::pin(self.acquire(&reply)).await {
+            Ok(lease) => {
+                let (lease, (handle, _renewals)) = (Arc::new(lease), oneshot::channel());
+                let lock = Lock {
+                    lease: Arc::clone(&lease),
+                    _renewals,
+                };
+                // If the caller has left, this drops the lock.
+                drop(reply.send(Ok(lock)));
+                lease.keep(handle).await;
+            }
+            Err(error) => {
+                let may_own_key = self.has_reached_key && !matches!(error, LockError::Held { .. });
+                let _the_caller_may_have_left = reply.send(Err(error));
+                if may_own_key
+                    && let Ok(Some(entry)) = self.key.read().await
+                    && entry.record.owner == self.claim.owner
+                {
+                    let _otherwise_it_expires = self
+                        .key
+                        .remove(entry.stored.payload, self.key.client.deadline())
+                        .await;
+                }
+            }
+        }
+    }
+
+    async fn acquire(&mut self, reply: &Reply) -> Result<Lease, LockError> {
+        let driver = Arc::clone(&self.key.client.driver);
+        let (mut backoff, retry_until) = (
+            driver.backoff(),
+            self.wait_until.max(self.key.client.deadline()),
+        );
+        loop {
+            let error = match self.attempt().await {
+                Ok(lease) => return Ok(lease),
+                Err(error) => error,
+            };
+            self.has_reached_key |= matches!(&error, LockError::Call(it) if it.is_undetermined());
+            let end = match &error {
+                LockError::Held { .. } => self.wait_until,
+                LockError::Lost { .. } => retry_until,
+                LockError::Call(cause) if cause.is_outage() && self.has_reached_key => retry_until,
+                _ => return Err(error),
+            };
+            if driver.now() >= end {
+                return Err(error);
+            }
+            driver
+                .sleep_until(end.min(driver.now() + backoff.next_wait()))
+                .await;
+            if reply.is_canceled() {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<Lease, LockError> {
+        let early = if planted(Mutant::TokenBeforeClaim) {
+            Some(self.new_token().await?)
+        } else {
+            None
+        };
+        let found = self.claim_if_absent().await?;
+        self.has_reached_key = true;
+        let (client, key) = (&self.key.client, self.key.name.clone());
+        let Some(Entry {
+            mut record, stored, ..
+        }) = found
+        else {
+            return Err(LockError::Lost { key });
+        };
+        if record.owner != self.claim.owner {
+            return Err(LockError::Held {
+                key,
+                label: record.label,
+            });
+        }
+        // After an undetermined step 3, the record may have its token. This attempt then renews it.
+        let token = match record.token.or(early) {
+            Some(token) => token,
+            None => self.new_token().await?,
+        };
+        record.token = Some(token);
+        let when = if planted(Mutant::TokenStoredUnconditionally) {
+            When::Always
+        } else {
+            When::IfIs(stored.payload)
+        };
+        let sent_at = client.driver.uptime();
+        let (is_stored, entry) = self
+            .key
+            .put(when, record.encode(), self.ttl, client.deadline())
+            .await?;
+        entry
+            .filter(|_| is_stored)
+            .map(|it| Lease::new(self.key.clone(), token, self.ttl, it.stored, sent_at))
+            .filter(|it| !it.time_left().is_zero())
+            .ok_or(LockError::Lost { key })
+    }
+
+    /// Returns the key's state after step 1. A waiter reads first, which needs no entry in the log.
+    async fn claim_if_absent(&mut self) -> Result<Option<Entry>, LockError> {
+        if self.has_reached_key
+            && let Some(entry) = self.key.read().await?
+        {
+            return Ok(Some(entry));
+        }
+        self.claim.attempt += u64::from(!planted(Mutant::ClaimReused));
+        let claimed = self.key.put(
+            When::IfAbsent,
+            self.claim.encode(),
+            self.ttl,
+            self.key.client.deadline(),
+        );
+        Ok(claimed.await?.1)
+    }
+
+    async fn new_token(&self) -> Result<Token, Error> {
+        let client = &self.key.client;
+        Ok(Token(client.driver.timestamp(client.deadline()).await?.0))
+    }
+}

@@ -1,0 +1,146 @@
+//! The time for which a holder relies on its lock, and the renewals that extend it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use parking_lot::Mutex;
+use tinykv_command::steps::When;
+use tinykv_command::value::StoredValue;
+use tinykv_mutants::{Mutant, planted};
+
+use super::key::LockKey;
+use super::{LockError, Token};
+use crate::Error;
+
+/// The lease lasts for this part of the TTL (K13). The rest allows for clock drift, and for the program to
+/// stop its work.
+const LEASE_PERCENT: u32 = 70;
+/// A renewal is due after this part of the TTL.
+const RENEWAL_PERCENT: u32 = 25;
+
+/// The state that a lock's handle and its task share.
+#[derive(Debug)]
+pub(super) struct Lease {
+    pub(super) key: LockKey,
+    pub(super) token: Token,
+    ttl: Duration,
+    renewal: Mutex<Renewal>,
+    is_released: AtomicBool,
+}
+
+/// The last acknowledged renewal.
+#[derive(Debug)]
+struct Renewal {
+    stored: StoredValue,
+    /// The end of the lease, as an uptime. It is never extended after it has passed.
+    valid_until: Duration,
+}
+
+impl Lease {
+    pub(super) fn new(
+        key: LockKey,
+        token: Token,
+        ttl: Duration,
+        stored: StoredValue,
+        sent_at: Duration,
+    ) -> Lease {
+        let valid_until = sent_at + ttl * LEASE_PERCENT / 100;
+        Lease {
+            key,
+            token,
+            ttl,
+            renewal: Mutex::new(Renewal {
+                stored,
+                valid_until,
+            }),
+            is_released: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the key's value, with its last known expiry.
+    pub(super) fn stored(&self) -> StoredValue {
+        self.renewal.lock().stored.clone()
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        let renewal = self.renewal.lock();
+        renewal
+            .valid_until
+            .saturating_sub(self.key.client.driver.uptime())
+    }
+
+    pub(super) fn end(&self) {
+        self.renewal.lock().valid_until = Duration::ZERO;
+    }
+
+    /// Renews the lock until its handle is dropped, and then releases it. A lost lock is not released
+    /// earlier, because the program may still be stopping its work.
+    pub(super) async fn keep(&self, mut handle: oneshot::Sender<()>) {
+        tokio::select! {
+            biased;
+            () = handle.cancellation() => {}
+            () = self.renew_until_lost() => handle.cancellation().await,
+        }
+        let _otherwise_it_expires = self.release().await;
+    }
+
+    pub(super) async fn release(&self) -> Result<(), Error> {
+        if self.is_released.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let client = &self.key.client;
+        let deadline = client.deadline().min(client.driver.now() + self.ttl);
+        let removed = self.key.remove(self.stored().payload, deadline).await;
+        self.is_released.store(true, Ordering::Relaxed);
+        removed
+    }
+
+    async fn renew_until_lost(&self) {
+        let driver = &self.key.client.driver;
+        let (mut backoff, margin) = (
+            driver.backoff(),
+            self.ttl * (LEASE_PERCENT - RENEWAL_PERCENT) / 100,
+        );
+        while !self.time_left().is_zero() {
+            driver
+                .sleep_until(driver.now() + self.time_left().saturating_sub(margin))
+                .await;
+            match self.renew().await {
+                Ok(true) => backoff = driver.backoff(),
+                Err(LockError::Call(_)) => {
+                    driver.sleep_until(driver.now() + backoff.next_wait()).await
+                }
+                Ok(false) | Err(_) => self.end(),
+            }
+        }
+    }
+
+    /// Returns whether the lease was extended.
+    async fn renew(&self) -> Result<bool, LockError> {
+        let (driver, value) = (&self.key.client.driver, self.stored().payload);
+        let when = if planted(Mutant::RenewalUnconditional) {
+            When::Always
+        } else {
+            When::IfIs(value.clone())
+        };
+        let (sent_at, deadline) = (driver.uptime(), driver.now() + self.time_left());
+        let (true, Some(entry)) = self.key.put(when, value, self.ttl, deadline).await? else {
+            return Ok(false);
+        };
+        let (mut renewal, now) = (self.renewal.lock(), driver.uptime());
+        let is_in_time = now < renewal.valid_until;
+        if is_in_time {
+            let from = if planted(Mutant::LockTimedFromReply) {
+                now
+            } else {
+                sent_at
+            };
+            *renewal = Renewal {
+                stored: entry.stored,
+                valid_until: from + self.ttl * LEASE_PERCENT / 100,
+            };
+        }
+        Ok(is_in_time)
+    }
+}
