@@ -23,7 +23,7 @@ use crate::playground::{self, PlaygroundArgs, ReportFormat};
 use backups::{backup, clone, restore};
 use cluster::{config, log_level, member, operator, recover, region, rule, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
-use keys::{data, lifetime, txn, update, watch};
+use keys::{data, lifetime, lock, txn, update, watch};
 use security::{auth, cert, profile, role, user};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
@@ -86,6 +86,8 @@ enum Command {
     Expire(lifetime::Expire),
     /// Remove a key's time to live
     Persist(lifetime::Persist),
+    /// Run a command while holding a lock, or show its holder
+    Lock(lock::Lock),
     /// Read and write transactional keys, which are separate from raw keys
     Txn(txn::Txn),
     /// Write records from a file or standard input: TSV, CSV or JSON
@@ -241,6 +243,7 @@ impl Command {
             Command::Ttl(ttl) => ttl.run(global).await,
             Command::Expire(expire) => expire.run(global).await,
             Command::Persist(persist) => persist.run(global).await,
+            Command::Lock(lock) => Box::pin(lock.run(global)).await,
             Command::Txn(txn) => txn.run(global).await,
             Command::Import(import) => import.run(global).await,
             Command::Export(export) => export.run(global).await,

@@ -50,7 +50,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            if !matches!(failure, failure::Failure::Quiet) {
+            if !matches!(failure, failure::Failure::Quiet | failure::Failure::Exit(_)) {
                 output::print_note(&format!("tinykv-ctl: {failure}"));
             }
             ExitCode::from(failure.exit_code())

@@ -21,6 +21,8 @@ pub enum Failure {
     Quiet,
     /// The cluster did not respond. Exit code 2.
     Unreachable(String),
+    /// Like `Quiet`, with another exit code.
+    Exit(u8),
 }
 
 impl Failure {
@@ -29,6 +31,7 @@ impl Failure {
         match self {
             Failure::Refused(_) | Failure::Quiet => 1,
             Failure::Unreachable(_) => 2,
+            Failure::Exit(code) => *code,
         }
     }
 
@@ -37,7 +40,7 @@ impl Failure {
         match self {
             Failure::Refused(first) => Failure::Refused(format!("{first}\n{sentence}")),
             Failure::Unreachable(first) => Failure::Unreachable(format!("{first}\n{sentence}")),
-            Failure::Quiet => Failure::Quiet,
+            Failure::Quiet | Failure::Exit(_) => self,
         }
     }
 
@@ -55,7 +58,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Failure::Refused(sentence) | Failure::Unreachable(sentence) => f.write_str(sentence),
-            Failure::Quiet => Ok(()),
+            Failure::Quiet | Failure::Exit(_) => Ok(()),
         }
     }
 }

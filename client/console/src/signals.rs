@@ -68,7 +68,7 @@ impl Interrupt {
 }
 
 /// Returns whether the process ignores SIGHUP.
-fn ignores_hang_up() -> bool {
+pub fn ignores_hang_up() -> bool {
     // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only fills it.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

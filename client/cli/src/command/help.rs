@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 7] = [
     ),
     (
         "Keys",
-        "put get del scan watch count checksum cas UPDATES ttl expire persist txn",
+        "put get del scan watch count checksum cas UPDATES ttl expire persist lock txn",
     ),
     (
         "Files and backups",

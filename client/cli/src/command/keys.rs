@@ -2,6 +2,7 @@
 
 pub(crate) mod data;
 pub(crate) mod lifetime;
+pub(crate) mod lock;
 mod other_space;
 pub(crate) mod txn;
 pub(crate) mod update;

@@ -1,0 +1,156 @@
+//! `lock`: runs a command while holding a lock, or shows the holder.
+
+mod child;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use serde_json::json;
+use tinykv_client::lock::{self, LockError, LockOptions};
+use tinykv_client::{Bytes, RawClient};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::{Global, seconds};
+use tinykv_console::output::print_note;
+
+use child::Child;
+
+/// The exit code if the lock was not acquired or was lost: `EX_TEMPFAIL` of sysexits.h.
+const TEMPORARY_FAILURE: u8 = 75;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Two commands can both run after a long pause. TINYKV_LOCK_TOKEN rises with each holder, so that
+other systems can refuse the earlier one.
+
+The command's process group gets this program's signals. If the lock is lost, it gets SIGTERM, and
+SIGKILL a tenth of the TTL later. It can read the terminal unless input or output is redirected.
+
+Exit codes: the command's own; 75 if the wait ends or the lock is lost; 126 or 127 if the command
+cannot be started.")]
+pub(crate) struct Lock {
+    /// Key, in the format of --format
+    key: String,
+    /// Time after which a dead holder's lock is free; at least 2s
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10s")]
+    ttl: Duration,
+    /// Longest wait for another holder; 0 does not wait [default: no limit]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds_or_zero)]
+    wait: Option<Duration>,
+    /// Text that --show prints [default: the host's name and the process id]
+    #[arg(long, value_name = "TEXT")]
+    label: Option<String>,
+    /// Print the holder; exit code 1 if the lock is free
+    #[arg(long, conflicts_with_all = ["ttl", "wait", "label", "command"])]
+    show: bool,
+    /// Program to run, and its arguments
+    #[arg(last = true, required_unless_present = "show")]
+    command: Vec<OsString>,
+}
+
+impl Lock {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let (client, key) = (global.raw_client(), global.parse_key(&self.key)?);
+        if self.show {
+            return self.show(global, &client, key).await;
+        }
+        let lock = self.acquire(&client, key).await.map_err(failure)?;
+        let result = self.supervise(&lock).await;
+        if !lock.is_lost()
+            && let Err(error) = lock.release().await
+        {
+            print_note(&format!(
+                "tinykv-ctl: the lock may stay until it expires: {error}"
+            ));
+        }
+        result
+    }
+
+    async fn show(&self, global: &Global, client: &RawClient, key: Bytes) -> Result<(), Failure> {
+        let holder = client.holder(key).await.map_err(failure)?;
+        let holder =
+            holder.ok_or_else(|| Failure::Refused(format!("the lock {} is free", self.key)))?;
+        let (token, seconds) = (holder.token, holder.expires_in.as_secs_f64());
+        let name = if holder.label.is_empty() {
+            "a program without a label"
+        } else {
+            &holder.label
+        };
+        global.print_result(
+            // Many readers of JSON round a number of this size.
+            &json!({ "label": holder.label, "token": token.to_string(), "seconds": seconds }),
+            &format!(
+                "held by {}, token {token}, for another {seconds:.1} s",
+                name.escape_debug()
+            ),
+        );
+        Ok(())
+    }
+
+    async fn acquire(&self, client: &RawClient, key: Bytes) -> Result<lock::Lock, LockError> {
+        let label = self.label.clone().unwrap_or_else(|| {
+            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+            format!("{} (process {})", host.trim(), std::process::id())
+        });
+        let options = LockOptions::new().ttl(self.ttl).label(label);
+        let wait = self.wait.unwrap_or(Duration::MAX);
+        match client
+            .lock(key.clone(), options.clone().wait(Duration::ZERO))
+            .await
+        {
+            Err(held @ LockError::Held { .. }) if !wait.is_zero() => {
+                print_note(&format!("waiting: {held}"));
+                client.lock(key, options.wait(wait)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn supervise(&self, lock: &lock::Lock) -> Result<(), Failure> {
+        let cannot_run = |error: std::io::Error| {
+            let code = if error.kind() == std::io::ErrorKind::NotFound {
+                127
+            } else {
+                126
+            };
+            exit(
+                code,
+                &format!("cannot run {}: {error}", self.command[0].display()),
+            )
+        };
+        let mut child = Child::spawn(&self.command, lock.token()).map_err(cannot_run)?;
+        tokio::select! {
+            biased;
+            () = lock.lost() => {
+                child.stop(self.ttl / 10).await;
+                Err(exit(TEMPORARY_FAILURE, &format!("the lock {} was lost, so the command was stopped", self.key)))
+            }
+            code = child.wait() => match code.map_err(cannot_run)? {
+                0 => Ok(()),
+                code => Err(Failure::Exit(code)),
+            },
+        }
+    }
+}
+
+fn seconds_or_zero(text: &str) -> Result<Duration, String> {
+    if matches!(text, "0" | "0s") {
+        Ok(Duration::ZERO)
+    } else {
+        seconds(text)
+    }
+}
+
+fn failure(error: LockError) -> Failure {
+    match error {
+        LockError::Call(error) => error.into(),
+        LockError::Held { .. } | LockError::Lost { .. } => {
+            exit(TEMPORARY_FAILURE, &error.to_string())
+        }
+        error => Failure::Refused(error.to_string()),
+    }
+}
+
+fn exit(code: u8, message: &str) -> Failure {
+    print_note(&format!("tinykv-ctl: {message}"));
+    Failure::Exit(code)
+}
