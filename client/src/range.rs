@@ -227,6 +227,28 @@ impl Scan {
         self
     }
 
+    /// Leaves out `key` and all lower keys. This continues an ascending scan after its last key.
+    #[must_use]
+    pub fn after(mut self, key: impl AsRef<[u8]>) -> Scan {
+        let lower = bound_after(key.as_ref());
+        if lower.is_empty() {
+            return self.before("");
+        }
+        self.lower = self.lower.max(lower);
+        self
+    }
+
+    /// Leaves out `key` and all higher keys. This continues a descending scan after its last key.
+    #[must_use]
+    pub fn before(mut self, key: impl AsRef<[u8]>) -> Scan {
+        // An empty bound would mean unbounded. No key is lower than a zero byte.
+        let upper = key.as_ref().max(&[0]);
+        if self.upper.is_empty() || upper < self.upper {
+            self.upper = Bytes::copy_from_slice(upper);
+        }
+        self
+    }
+
     /// Ends the scan after this many pairs.
     #[must_use]
     pub fn limit(mut self, pairs: u64) -> Scan {
@@ -240,6 +262,12 @@ impl Scan {
         self.keys_only = true;
         self
     }
+}
+
+/// Returns the first valid key after `key`; empty if there is none.
+pub(crate) fn bound_after(key: &[u8]) -> Bytes {
+    key.get(..tinykv_keys::KEY_BYTES_MAX)
+        .map_or_else(|| successor(key), prefix_end)
 }
 
 /// Returns the first key after all keys that begin with `prefix`; empty if there is none.

@@ -193,6 +193,18 @@ impl RawClient {
         self.call(|client| async move { client.delete_range(lower, upper).await })
     }
 
+    /// See [`crate::RawClient::delete_prefix`].
+    pub fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<(), RangeError> {
+        let prefix = prefix.into();
+        self.call(|client| async move { client.delete_prefix(prefix).await })
+    }
+
+    /// See [`crate::RawClient::count_prefix`].
+    pub fn count_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, Error> {
+        let prefix = prefix.into();
+        self.call(|client| async move { client.count_prefix(prefix).await })
+    }
+
     /// See [`crate::RawClient::count`].
     pub fn count(&self, lower: impl Into<Bytes>, upper: impl Into<Bytes>) -> Result<u64, Error> {
         let (lower, upper) = (lower.into(), upper.into());

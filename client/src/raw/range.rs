@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::RawClient;
 use crate::error::{Error, RangeError};
-use crate::range::{Checksum, Count, Removal, Sum, check_bound};
+use crate::range::{Checksum, Count, Removal, Sum, check_bound, prefix_end};
 
 impl RawClient {
     /// Removes every key in `lower..upper`. An empty `upper` means unbounded.
@@ -27,6 +27,26 @@ impl RawClient {
             removed_below: removal.rest().0.clone(),
             error,
         })
+    }
+
+    /// Like [`RawClient::delete_range`], for the keys that begin with `prefix`. An empty prefix is refused.
+    pub async fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<(), RangeError> {
+        let prefix = prefix.into();
+        if prefix.is_empty() {
+            let error =
+                Error::bad_request("the prefix is empty; `delete_range` can remove all keys");
+            return Err(RangeError {
+                removed_below: prefix,
+                error,
+            });
+        }
+        self.delete_range(prefix.clone(), prefix_end(&prefix)).await
+    }
+
+    /// Like [`RawClient::count`], for the keys that begin with `prefix`.
+    pub async fn count_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, Error> {
+        let prefix = prefix.into();
+        self.count(prefix.clone(), prefix_end(&prefix)).await
     }
 
     /// Counts the keys in `lower..upper`. An empty `upper` means unbounded. The count is exact for
