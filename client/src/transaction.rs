@@ -1,4 +1,4 @@
-//! Transactions over all keys, with snapshot isolation.
+//! Transactions over all keys, with snapshot isolation or serializable.
 //!
 //! The protocol is Percolator, as TiKV's clients implement it. The cores make the decisions and do
 //! no I/O: [`writes`] merges a transaction's own writes into its reads, [`commit`] defines the
@@ -8,6 +8,7 @@
 //! * [`cluster`]: the state shared by all transactions of a client.
 //! * [`lock_resolver`]: resolves or waits for other transactions' locks.
 //! * [`committer`]: executes a commit.
+//! * [`reads`], [`validation`]: record and repeat the reads of a serializable transaction.
 //! * [`held`], [`pessimistic`]: a transaction's locks, and those that it takes before its commit.
 //! * [`TransactionClient`], [`Transaction`], [`Snapshot`]: the public API.
 
@@ -16,7 +17,8 @@ mod timestamp;
 
 pub(crate) mod commit;
 pub(crate) mod lock_status;
-mod writes;
+mod reads;
+pub(crate) mod writes;
 
 mod cluster;
 mod committer;
@@ -24,6 +26,7 @@ mod convert;
 mod held;
 mod lock_resolver;
 mod pessimistic;
+mod validation;
 
 mod destroy;
 mod history;
@@ -42,6 +45,7 @@ use crate::watch::Source;
 use crate::{Credentials, Options};
 use cluster::Cluster;
 use open::Mode;
+use reads::{Digest, Reads};
 
 pub(crate) use cluster::Keyspace;
 pub use error::TransactionError;
@@ -104,10 +108,12 @@ impl TransactionOptions {
 /// [`RawClient`](crate::RawClient): neither sees the other's writes.
 ///
 /// Transactions use snapshot isolation. If two concurrent transactions write the same key, one
-/// fails. If each only reads what the other writes, both commit (write skew).
+/// fails. If each only reads what the other writes, both commit (write skew), unless they are
+/// [serializable](TransactionClient::serializable).
 #[derive(Clone, Debug)]
 pub struct TransactionClient {
     cluster: Arc<Cluster>,
+    is_serializable: bool,
 }
 
 impl TransactionClient {
@@ -119,16 +125,38 @@ impl TransactionClient {
         options: TransactionOptions,
     ) -> Result<TransactionClient, TransactionError> {
         let cluster = Cluster::connect(placements, options).await?;
-        Ok(TransactionClient { cluster })
+        Ok(TransactionClient {
+            cluster,
+            is_serializable: false,
+        })
     }
 
     pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> TransactionClient {
         let cluster = Cluster::simulated(host, seed, limit);
-        TransactionClient { cluster }
+        TransactionClient {
+            cluster,
+            is_serializable: false,
+        }
     }
 
     pub(crate) fn feed_source(&self) -> Source {
         self.cluster.feed_source()
+    }
+
+    /// Returns a clone of the client whose transactions are serializable. Each acts as if it ran alone at
+    /// its commit timestamp, so there is no write skew, and no key appears in a range that it has scanned.
+    /// Transactions without this option can still have both anomalies themselves.
+    ///
+    /// The commit repeats the reads within its deadline, and fails with
+    /// [`TransactionError::ReadConflict`] if a result differs. Readers of the written keys wait meanwhile.
+    /// A scan counts as far as it was consumed. A transaction has no further cost if it only reads, or if it
+    /// reads only keys that it writes or locks.
+    #[must_use]
+    pub fn serializable(&self) -> TransactionClient {
+        TransactionClient {
+            is_serializable: true,
+            ..self.clone()
+        }
     }
 
     /// Runs `body` in a transaction and commits it. After a conflict, `body` is run again in a new
@@ -214,7 +242,10 @@ impl TransactionClient {
 
     async fn open(&self, mode: Mode) -> Result<Transaction, TransactionError> {
         let began = self.cluster.driver.now();
-        Ok(Transaction::new(self.snapshot().await?, began, mode))
+        let reads = self
+            .is_serializable
+            .then(|| Reads::new(Digest(self.cluster.driver.random())));
+        Ok(Transaction::new(self.snapshot().await?, began, mode, reads))
     }
 
     /// Returns the newest value of a key, or `None` if the key does not exist. This takes one call,

@@ -64,7 +64,7 @@ pub enum Step {
     Lock,
     /// Resolve these locks or wait for them, then call [`Commit::on_settled`].
     Settle(Vec<Lock>),
-    /// Allocate a timestamp, then call [`Commit::on_drawn`].
+    /// Allocate a timestamp and validate any reads at it, then call [`Commit::on_drawn`].
     Draw,
     /// Commit the primary key at this timestamp, then call [`Commit::on_answer`].
     Commit(Timestamp),

@@ -10,8 +10,9 @@ use super::commit::{Commit, Refusal, Step, fits_async_commit, fits_one_phase};
 use super::held::LockSet;
 use super::lock_resolver::LockResolver;
 use super::lock_status::Requester;
+use super::validation::Validation;
 use super::writes::Mutation;
-use super::{Timestamp, TransactionError, convert};
+use super::{Snapshot, Timestamp, TransactionError, convert};
 use crate::ReadFrom;
 use crate::routing::Point;
 
@@ -31,13 +32,16 @@ pub(crate) struct Committer {
     /// The latest commit timestamp that a leader has chosen; `None` if the commit is not
     /// asynchronous.
     leader_commit_ts: Option<Timestamp>,
+    /// The reads to repeat. With any, the commit takes two phases.
+    validation: Validation,
 }
 
 impl Committer {
     /// Commits the mutations, which must be sorted by key and include the primary key.
-    pub(crate) async fn run(
+    pub(super) async fn run(
         held: LockSet,
         mutations: Vec<Mutation>,
+        validation: Validation,
     ) -> Result<Timestamp, TransactionError> {
         let holder = held.holder.clone();
         let end = holder.cluster.deadline();
@@ -46,7 +50,9 @@ impl Committer {
         let mut committer = Committer {
             held,
             deadline: end - left / STATUS_CHECK_DIVISOR,
-            leader_commit_ts: fits_async_commit(&keys).then_some(Timestamp::ZERO),
+            leader_commit_ts: (validation.is_empty() && fits_async_commit(&keys))
+                .then_some(Timestamp::ZERO),
+            validation,
             keys,
             unlocked: mutations,
         };
@@ -70,10 +76,10 @@ impl Committer {
                 Step::Settle(locks) => Box::pin(resolver.resolve(cluster, locks))
                     .await
                     .map(|()| commit.on_settled()),
-                Step::Draw => {
-                    let drawn = cluster.now(self.deadline).await;
-                    drawn.map(|at| commit.on_drawn(at)).map_err(Into::into)
-                }
+                Step::Draw => self
+                    .validated_timestamp()
+                    .await
+                    .map(|at| commit.on_drawn(at)),
                 Step::Commit(at) => Box::pin(self.commit_primary(at))
                     .await
                     .map(|it| commit.on_answer(it)),
@@ -93,8 +99,7 @@ impl Committer {
     /// Prewrites the unlocked keys, and keeps the rejected ones for a retry.
     async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
         let unlocked = std::mem::take(&mut self.unlocked);
-        let may_commit =
-            self.leader_commit_ts.is_some() || fits_one_phase(unlocked.len(), self.keys.len());
+        let may_commit = self.leader_commit_ts.is_some() || self.fits_one_phase(&unlocked);
         if may_commit && !planted(Mutant::LostPrewriteCalledRolledBack) {
             commit.on_tried_at_once();
         }
@@ -142,6 +147,23 @@ impl Committer {
         Ok(())
     }
 
+    fn fits_one_phase(&self, mutations: &[Mutation]) -> bool {
+        self.validation.is_empty() && fits_one_phase(mutations.len(), self.keys.len())
+    }
+
+    /// Allocates a commit timestamp at which the transaction's reads are still valid.
+    async fn validated_timestamp(&mut self) -> Result<Timestamp, TransactionError> {
+        let holder = &self.held.holder;
+        let at = holder.cluster.now(self.deadline).await?;
+        let snapshot =
+            Snapshot::new(holder.cluster.clone(), at).for_validation(holder.start, self.deadline);
+        self.validation.run(&snapshot).await?;
+        if planted(Mutant::ValidationNotRepeated) {
+            self.validation = Validation::default();
+        }
+        Ok(at)
+    }
+
     fn prewrite(&self, mutations: &[Mutation]) -> kvrpcpb::PrewriteRequest {
         let LockSet {
             holder,
@@ -173,8 +195,12 @@ impl Committer {
                 mutations.iter().map(check).collect()
             },
             // Lets readers push the commit past their read timestamp instead of waiting.
-            min_commit_ts: holder.start.max(*for_update).next().0,
-            try_one_pc: fits_one_phase(mutations.len(), self.keys.len()),
+            min_commit_ts: if self.validation.is_empty() || planted(Mutant::ValidationNotRepeated) {
+                holder.start.max(*for_update).next().0
+            } else {
+                0
+            },
+            try_one_pc: self.fits_one_phase(mutations),
             use_async_commit: is_async,
             secondaries: listed
                 .filter(|key| **key != holder.primary)

@@ -21,7 +21,19 @@ pub enum TransactionError {
         /// The key.
         key: Bytes,
     },
-    /// This transaction timed out waiting for another transaction's lock.
+    /// Another transaction has changed a key or a range that this serializable one has read.
+    #[error("read conflict: another transaction has changed the key or range at `{}`", key.escape_ascii())]
+    ReadConflict {
+        /// The key, or the lower bound of the range.
+        key: Bytes,
+    },
+    /// A serializable transaction with writes has read too many separate keys and ranges.
+    #[error("the transaction's list of reads exceeds {} MiB; split it, or scan instead of getting keys", bytes_max >> 20)]
+    TooManyReads {
+        /// The limit. A read counts as its key and 80 bytes, whatever its value.
+        bytes_max: usize,
+    },
+    /// This transaction gave up waiting for another transaction's lock.
     #[error("another transaction has locked `{}` for {}", key.escape_ascii(), Millis(*age))]
     Locked {
         /// The key.
@@ -74,6 +86,7 @@ impl TransactionError {
         matches!(
             self,
             TransactionError::WriteConflict { .. }
+                | TransactionError::ReadConflict { .. }
                 | TransactionError::Locked { .. }
                 | TransactionError::Deadlock { .. }
                 | TransactionError::RolledBack

@@ -36,7 +36,10 @@ impl LockResolver {
         LockResolver {
             requester,
             deadline,
-            ignored: Vec::new(),
+            ignored: match requester {
+                Requester::Validator { start, .. } => vec![start.0],
+                Requester::Reader(_) | Requester::Writer(_) => Vec::new(),
+            },
             committed: Vec::new(),
             backoff: cluster.driver.backoff(),
             since: None,

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_mutants::{Mutant, planted};
 
 use super::Timestamp;
 
@@ -64,6 +65,8 @@ pub(crate) enum Requester {
     Reader(Timestamp),
     /// A writer with this start timestamp, which needs to lock the key itself.
     Writer(Timestamp),
+    /// A transaction that holds its locks, and repeats its reads at its commit timestamp.
+    Validator { start: Timestamp, commit: Timestamp },
 }
 
 /// The way to handle a lock.
@@ -86,7 +89,10 @@ impl Requester {
     /// push.
     pub(crate) fn push_timestamp(self) -> Timestamp {
         match self {
-            Requester::Reader(version) => version,
+            Requester::Reader(version)
+            | Requester::Validator {
+                commit: version, ..
+            } => version,
             Requester::Writer(_) => Timestamp::ZERO,
         }
     }
@@ -106,21 +112,33 @@ impl Requester {
         };
         match self {
             // The lock's client is probably alive and about to resolve the lock itself.
-            Requester::Reader(version) if !lock.is_expired(now) => match commit {
+            Requester::Reader(version)
+            | Requester::Validator {
+                commit: version, ..
+            } if !lock.is_expired(now) => match commit {
                 Some(commit) if commit <= version => Decision::ReadThrough,
                 _ => Decision::Ignore,
             },
-            Requester::Reader(_) | Requester::Writer(_) => Decision::Resolve(commit),
+            _ => Decision::Resolve(commit),
         }
     }
 
     fn decide_open(self, lock: &Lock, fate: Fate, waited: Duration) -> Decision {
         match self {
-            Requester::Reader(_) if fate == (Fate::Open { is_later: true }) => Decision::Ignore,
+            Requester::Validator { .. } if planted(Mutant::ValidationIgnoresLocks) => {
+                Decision::Ignore
+            }
+            Requester::Reader(_) | Requester::Validator { .. }
+                if fate == (Fate::Open { is_later: true }) =>
+            {
+                Decision::Ignore
+            }
+            // The older transaction is about to change what this one has read, so a wait rarely helps.
+            Requester::Validator { start, .. } if lock.start < start => Decision::GiveUp,
             Requester::Writer(start) if lock.start < start && waited >= WAIT_FOR_OLDER => {
                 Decision::GiveUp
             }
-            Requester::Reader(_) | Requester::Writer(_) => Decision::Wait,
+            _ => Decision::Wait,
         }
     }
 }

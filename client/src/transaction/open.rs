@@ -9,8 +9,10 @@ use parking_lot::Mutex;
 use super::committer::Committer;
 use super::held::{Holder, LockSet};
 use super::pessimistic::PessimisticLocks;
+use super::reads::Reads;
 use super::scan::TransactionScan;
 use super::snapshot::Snapshot;
+use super::validation::Validation;
 use super::writes::{Mutation, Writes, choose_primary};
 use super::{Timestamp, TransactionError};
 use crate::error::Error;
@@ -34,6 +36,8 @@ struct Inner {
     began: Duration,
     /// `None` once the transaction has ended.
     writes: Mutex<Option<Writes>>,
+    /// `None` under snapshot isolation.
+    reads: Option<Arc<Mutex<Reads>>>,
     mode: Mode,
     /// `None` before the first pessimistic lock. The mutex is held while a lock is being requested.
     reservations: tokio::sync::Mutex<Option<Box<PessimisticLocks>>>,
@@ -49,12 +53,18 @@ pub(crate) enum Mode {
 }
 
 impl Transaction {
-    pub(crate) fn new(snapshot: Snapshot, began: Duration, mode: Mode) -> Transaction {
+    pub(super) fn new(
+        snapshot: Snapshot,
+        began: Duration,
+        mode: Mode,
+        reads: Option<Reads>,
+    ) -> Transaction {
         Transaction {
             open: Arc::new(Inner {
                 snapshot,
                 began,
                 writes: Mutex::new(Some(Writes::default())),
+                reads: reads.map(|it| Arc::new(Mutex::new(it))),
                 mode,
                 reservations: tokio::sync::Mutex::default(),
             }),
@@ -75,10 +85,12 @@ impl Transaction {
     /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
-        match self.buffered_value(&key) {
-            Some(own) => Ok(own),
-            None => self.open.snapshot.get(key).await,
+        if let Some(own) = self.buffered_value(&key) {
+            return Ok(own);
         }
+        let value = self.open.snapshot.get(key.clone()).await?;
+        self.record(|reads| reads.on_get(&key, value.as_ref()));
+        Ok(value)
     }
 
     /// Returns the value of a key, and ensures that this transaction commits only if no other
@@ -108,6 +120,7 @@ impl Transaction {
                 reserved.map_err(|error| keyspace.strip_error_prefix(error))?
             }
         };
+        self.record(|reads| reads.on_locked(&key, value.as_ref()));
         self.write(|writes| writes.lock(key, value.clone()));
         Ok(value)
     }
@@ -134,7 +147,13 @@ impl Transaction {
                 None => others.push(key),
             }
         }
-        let mut found = self.open.snapshot.batch_get(others).await?;
+        let mut found = self.open.snapshot.batch_get(others.clone()).await?;
+        self.record(|reads| {
+            for key in &others {
+                let index = found.binary_search_by_key(&key, |it| &it.0);
+                reads.on_get(key, index.ok().map(|it| &found[it].1));
+            }
+        });
         found.append(&mut own);
         found.sort();
         found.dedup();
@@ -146,7 +165,7 @@ impl Transaction {
     pub fn scan(&self, scan: Scan) -> TransactionScan {
         let writes = self.open.writes.lock();
         let snapshot = self.open.snapshot.clone();
-        TransactionScan::new(snapshot, scan, writes.as_ref())
+        TransactionScan::new(snapshot, scan, writes.as_ref(), self.open.reads.as_ref())
     }
 
     /// Stores a value. If the key or the value is too long, the commit fails.
@@ -199,11 +218,39 @@ impl Transaction {
             (Some(reservations), _) => reservations.finish().map_err(own)?,
             (None, Some(primary)) => LockSet::new(self.holder(primary)),
         };
+        let validation = self.validation(&held, &mutations)?;
         // Boxed, so that the callers' futures do not each copy its state.
-        Box::pin(Committer::run(held, mutations))
+        Box::pin(Committer::run(held, mutations, validation))
             .await
             .map(Some)
             .map_err(own)
+    }
+
+    fn validation(
+        &self,
+        held: &LockSet,
+        mutations: &[Mutation],
+    ) -> Result<Validation, TransactionError> {
+        let Some(reads) = &self.open.reads else {
+            return Ok(Validation::default());
+        };
+        // A pessimistic lock does not show that its key is unchanged since the snapshot.
+        let is_checked = |key: &Bytes| {
+            let key = held.holder.cluster.keyspace().add_prefix(key);
+            mutations.binary_search_by_key(&&key, |it| &it.key).is_ok()
+                && !held.reserved.contains(&key)
+        };
+        let reads = std::mem::take(&mut *reads.lock());
+        Ok(Validation {
+            seed: reads.seed,
+            reads: reads.finish(is_checked)?,
+        })
+    }
+
+    fn record(&self, record: impl FnOnce(&mut Reads)) {
+        if let Some(reads) = &self.open.reads {
+            record(&mut reads.lock());
+        }
     }
 
     fn holder(&self, primary: &Bytes) -> Holder {

@@ -1,9 +1,13 @@
 //! Scans of a transaction or a snapshot.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::stream::{self, Stream};
+use parking_lot::Mutex;
 use tinykv_proto::kvrpcpb;
 
+use super::reads::{Reads, ScanCursor};
 use super::snapshot::Snapshot;
 use super::writes::{MergedScan, Next, Writes};
 use super::{Timestamp, TransactionError};
@@ -24,10 +28,17 @@ pub struct TransactionScan {
     pages: Pages,
     /// The error for an invalid bound, returned by the first `next`.
     refused: Option<TransactionError>,
+    /// The reads of a serializable transaction, and this scan's place in them.
+    recorder: Option<(Arc<Mutex<Reads>>, ScanCursor)>,
 }
 
 impl TransactionScan {
-    pub(crate) fn new(snapshot: Snapshot, scan: Scan, writes: Option<&Writes>) -> TransactionScan {
+    pub(super) fn new(
+        snapshot: Snapshot,
+        scan: Scan,
+        writes: Option<&Writes>,
+        reads: Option<&Arc<Mutex<Reads>>>,
+    ) -> TransactionScan {
         let checked = check_bound(&scan.lower).and_then(|()| check_bound(&scan.upper));
         let keyspace = snapshot.cluster().keyspace();
         let (lower, upper) = (
@@ -47,6 +58,7 @@ impl TransactionScan {
                 answer: kvrpcpb::ScanResponse::default(),
             },
             refused: checked.err().map(TransactionError::from),
+            recorder: reads.map(|it| (Arc::clone(it), it.lock().on_scan(&scan))),
             snapshot,
         }
     }
@@ -58,12 +70,23 @@ impl TransactionScan {
             return Err(refused.clone());
         }
         loop {
-            match self.merged.next() {
+            match self.next_buffered() {
                 Next::Pair(key, value) => return Ok(Some((key, value))),
                 Next::End => return Ok(None),
-                Next::Read => self.read().await?,
+                Next::Read => Box::pin(self.read()).await?,
             }
         }
+    }
+
+    /// Returns the next result if that needs no call.
+    pub(crate) fn next_buffered(&mut self) -> Next {
+        let next = self.merged.next();
+        match (&mut self.recorder, &next) {
+            (Some((reads, cursor)), Next::Pair(key, _)) => reads.lock().on_next(cursor, Some(key)),
+            (Some((reads, cursor)), Next::End) => reads.lock().on_next(cursor, None),
+            (None, _) | (_, Next::Read) => {}
+        }
+        next
     }
 
     /// Converts the scan into a [`Stream`], which ends after the first error.
@@ -114,6 +137,11 @@ impl TransactionScan {
             let keyspace = cluster.keyspace();
             let pairs = answer.pairs.into_iter();
             let pairs = pairs.map(|pair| (keyspace.strip_prefix(&pair.key), pair.value));
+            let pairs = pairs.inspect(|pair| {
+                if let Some((_, cursor)) = &mut self.recorder {
+                    cursor.buffered.push_back(pair.clone());
+                }
+            });
             self.merged.on_read(pairs, self.pages.point().is_none());
             return Ok(());
         }

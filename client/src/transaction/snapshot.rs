@@ -1,6 +1,7 @@
 //! Reads at a fixed timestamp.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_keys::check_key;
@@ -24,11 +25,25 @@ use crate::routing::Point;
 pub struct Snapshot {
     cluster: Arc<Cluster>,
     version: Timestamp,
+    /// The start and the deadline of the transaction whose commit reads this snapshot.
+    validator: Option<(Timestamp, Duration)>,
 }
 
 impl Snapshot {
     pub(crate) fn new(cluster: Arc<Cluster>, version: Timestamp) -> Snapshot {
-        Snapshot { cluster, version }
+        Snapshot {
+            cluster,
+            version,
+            validator: None,
+        }
+    }
+
+    /// Lets the transaction that began at `start` read past its own locks, until one common deadline.
+    pub(super) fn for_validation(self, start: Timestamp, deadline: Duration) -> Snapshot {
+        Snapshot {
+            validator: Some((start, deadline)),
+            ..self
+        }
     }
 
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {
@@ -115,13 +130,22 @@ impl Snapshot {
 
     /// Starts a scan. Nothing is read before [`TransactionScan::next`].
     pub fn scan(&self, scan: Scan) -> TransactionScan {
-        TransactionScan::new(self.clone(), scan, None)
+        TransactionScan::new(self.clone(), scan, None, None)
     }
 
     /// Creates the lock resolver for a read that starts now.
     pub(crate) fn resolver(&self) -> LockResolver {
-        let requester = Requester::Reader(self.version);
-        LockResolver::new(&self.cluster, requester, self.cluster.deadline())
+        let (requester, deadline) = match self.validator {
+            None => (Requester::Reader(self.version), self.cluster.deadline()),
+            Some((start, deadline)) => (
+                Requester::Validator {
+                    start,
+                    commit: self.version,
+                },
+                deadline,
+            ),
+        };
+        LockResolver::new(&self.cluster, requester, deadline)
     }
 
     /// Resolves or waits for the locks that a read encountered.

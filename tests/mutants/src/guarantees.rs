@@ -160,6 +160,9 @@ impl Mutant {
             Mutant::FenceCheckedEarlier => "K10",
             Mutant::FenceRetriedBlindly => "K10",
             Mutant::LockTimedFromReply => "K13",
+            Mutant::ValidationSkipsRanges => "T5",
+            Mutant::ValidationIgnoresLocks => "T5",
+            Mutant::ValidationNotRepeated => "T5",
         }
     }
 }

@@ -372,6 +372,13 @@ pub enum Mutant {
     FenceRetriedBlindly,
     /// A lock's lease starts when a renewal is acknowledged instead of when it was sent.
     LockTimedFromReply,
+    /// A serializable commit repeats its gets, but not its scans.
+    ValidationSkipsRanges,
+    /// A serializable commit reads past the locks of open transactions.
+    ValidationIgnoresLocks,
+    /// A serializable commit does not repeat its reads after a new timestamp. Readers can also push
+    /// its commit, without which it would need no second timestamp.
+    ValidationNotRepeated,
 }
 
 impl Mutant {
@@ -545,6 +552,9 @@ impl Mutant {
         Mutant::FenceCheckedEarlier,
         Mutant::FenceRetriedBlindly,
         Mutant::LockTimedFromReply,
+        Mutant::ValidationSkipsRanges,
+        Mutant::ValidationIgnoresLocks,
+        Mutant::ValidationNotRepeated,
     ];
 
     /// Returns the mutant with this name, ignoring case.
