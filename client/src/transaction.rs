@@ -44,13 +44,13 @@ use crate::simulation::Host;
 use crate::watch::Source;
 use crate::{Credentials, Options};
 use cluster::Cluster;
-use open::Mode;
 use reads::{Digest, Reads};
 
 pub(crate) use cluster::Keyspace;
 pub use error::TransactionError;
 pub use history::{History, Hold};
 pub use inspect::{HeldLock, TransactionState};
+pub(crate) use open::Mode;
 pub use open::Transaction;
 pub use scan::TransactionScan;
 pub use snapshot::Snapshot;
@@ -186,7 +186,8 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Optimistic, body).await
+        self.run(Mode::Optimistic, body, |_, error| error.is_retryable())
+            .await
     }
 
     /// Like `transaction`, but runs a [pessimistic](TransactionClient::begin_pessimistic)
@@ -198,34 +199,69 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Pessimistic, body).await
+        self.run(Mode::Pessimistic, body, |_, error| error.is_retryable())
+            .await
     }
 
-    async fn run<T, F>(
+    /// Like `transaction`, but `body` returns the program's own error, which rolls the transaction back.
+    /// It is retried only if one of the transaction's own calls has failed with a conflict.
+    pub async fn try_transaction<T, E, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, E>
+    where
+        E: From<TransactionError>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.run(Mode::Optimistic, body, |it, _| it.has_conflict())
+            .await
+    }
+
+    /// Like `try_transaction`, but runs a [pessimistic](TransactionClient::begin_pessimistic) transaction.
+    pub async fn try_pessimistic_transaction<T, E, F>(
+        &self,
+        body: impl FnMut(Transaction) -> F,
+    ) -> Result<T, E>
+    where
+        E: From<TransactionError>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.run(Mode::Pessimistic, body, |it, _| it.has_conflict())
+            .await
+    }
+
+    async fn run<T, E, F>(
         &self,
         mode: Mode,
         mut body: impl FnMut(Transaction) -> F,
-    ) -> Result<T, TransactionError>
+        is_conflict: fn(&Transaction, &E) -> bool,
+    ) -> Result<T, E>
     where
-        F: Future<Output = Result<T, TransactionError>>,
+        E: From<TransactionError>,
+        F: Future<Output = Result<T, E>>,
     {
-        let deadline = self.cluster.deadline();
-        let mut backoff = self.cluster.driver.backoff();
+        let mut next_retry = self.retry_times();
         loop {
             let transaction = self.open(mode).await?;
-            let ended = match body(transaction.share()).await {
-                Ok(value) => transaction.finish().await.map(|_| value),
-                Err(error) => Err(error),
+            let (is_conflict, error) = match body(transaction.share()).await {
+                Ok(value) => match transaction.finish().await {
+                    Ok(_) => return Ok(value),
+                    Err(error) => (error.is_retryable(), error.into()),
+                },
+                Err(error) => (is_conflict(&transaction, &error), error),
             };
             drop(transaction);
-            let driver = &self.cluster.driver;
-            let until = driver.now() + backoff.next_wait();
-            match ended {
-                Err(error) if error.is_retryable() && until < deadline => {}
-                ended => return ended,
-            }
-            driver.sleep_until(until).await;
+            let time = next_retry().filter(|_| is_conflict).ok_or(error)?;
+            self.sleep_until(time).await;
         }
+    }
+
+    /// Returns a function that gives the time of each retry, or `None` if that is past the deadline.
+    pub(crate) fn retry_times(&self) -> impl FnMut() -> Option<Duration> {
+        let driver = &self.cluster.driver;
+        let (deadline, mut backoff) = (self.cluster.deadline(), driver.backoff());
+        move || Some(driver.now() + backoff.next_wait()).filter(|it| *it < deadline)
+    }
+
+    pub(crate) async fn sleep_until(&self, time: Duration) {
+        self.cluster.driver.sleep_until(time).await;
     }
 
     /// Begins a transaction. It sees everything that was committed before.
@@ -240,7 +276,7 @@ impl TransactionClient {
         self.open(Mode::Pessimistic).await
     }
 
-    async fn open(&self, mode: Mode) -> Result<Transaction, TransactionError> {
+    pub(crate) async fn open(&self, mode: Mode) -> Result<Transaction, TransactionError> {
         let began = self.cluster.driver.now();
         let reads = self
             .is_serializable

@@ -1,6 +1,7 @@
 //! An open transaction.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,6 +40,8 @@ struct Inner {
     /// `None` under snapshot isolation.
     reads: Option<Arc<Mutex<Reads>>>,
     mode: Mode,
+    /// Whether a pessimistic lock has failed in a way that a retry can cure.
+    has_conflict: AtomicBool,
     /// `None` before the first pessimistic lock. The mutex is held while a lock is being requested.
     reservations: tokio::sync::Mutex<Option<Box<PessimisticLocks>>>,
 }
@@ -66,6 +69,7 @@ impl Transaction {
                 writes: Mutex::new(Some(Writes::default())),
                 reads: reads.map(|it| Arc::new(Mutex::new(it))),
                 mode,
+                has_conflict: AtomicBool::new(false),
                 reservations: tokio::sync::Mutex::default(),
             }),
         }
@@ -75,6 +79,11 @@ impl Transaction {
     pub(crate) fn share(&self) -> Transaction {
         let open = self.open.clone();
         Transaction { open }
+    }
+
+    /// Returns whether a call has failed with a conflict. A plain read does so only at the deadline.
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.open.has_conflict.load(Ordering::Relaxed)
     }
 
     /// Returns the start timestamp, at which the transaction reads.
@@ -117,6 +126,9 @@ impl Transaction {
                 let locks = locks
                     .get_or_insert_with(|| Box::new(PessimisticLocks::new(self.holder(&stored))));
                 let reserved = Box::pin(locks.acquire(stored)).await;
+                if reserved.as_ref().is_err_and(TransactionError::is_retryable) {
+                    self.open.has_conflict.store(true, Ordering::Relaxed);
+                }
                 reserved.map_err(|error| keyspace.strip_error_prefix(error))?
             }
         };
