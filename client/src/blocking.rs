@@ -9,7 +9,7 @@
 //! # }
 //! ```
 //!
-//! Each method behaves like the method of the same name on [`crate::RawClient`], including errors
+//! Each method behaves like the method of the same name on the async type, including errors
 //! and deadlines. A client and its clones share one network thread, which exits when the last of
 //! them is dropped.
 //!
@@ -21,6 +21,7 @@
 mod calls;
 mod lock;
 mod scan;
+mod transaction;
 mod watch;
 mod worker;
 
@@ -29,6 +30,7 @@ use worker::Worker;
 
 pub use lock::{Holders, Lock};
 pub use scan::{ExpiryPages, Pairs};
+pub use transaction::{Snapshot, Transaction, TransactionClient, TransactionPairs};
 pub use watch::{Cache, Watcher};
 
 /// A blocking client for raw keys. Cloning is cheap. Clones share connections, routes and the

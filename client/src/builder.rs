@@ -1,4 +1,4 @@
-//! The builder of all three clients.
+//! The builder of all clients.
 
 use std::time::Duration;
 
