@@ -19,8 +19,8 @@
 //! | take a lock, or elect a leader | [`lock`] |
 //! | follow changes, or keep a local copy | [`watch`] |
 //!
-//! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. For a local
-//! variable, write `get(key.clone())` instead of `get(&key)`. Cloning `Bytes` copies nothing.
+//! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. Methods that
+//! end in `_ref` take borrowed ones, and those that end in `_many` take any iterator.
 //!
 //! Every call ends in one of three ways:
 //!
@@ -72,6 +72,8 @@ pub mod watch;
 pub mod lock;
 
 pub mod blocking;
+
+mod borrowed;
 
 mod builder;
 

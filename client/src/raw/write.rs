@@ -76,6 +76,17 @@ impl WriteBatch {
     }
 }
 
+/// Collects puts.
+impl<K: Into<Bytes>, V: Into<Bytes>> FromIterator<(K, V)> for WriteBatch {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> WriteBatch {
+        pairs
+            .into_iter()
+            .fold(WriteBatch::new(), |batch, (key, value)| {
+                batch.put(key, value)
+            })
+    }
+}
+
 impl RawClient {
     /// Applies all writes of a batch atomically. Even if the outcome is undetermined, either all
     /// writes take effect or none.
