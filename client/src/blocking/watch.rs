@@ -26,7 +26,7 @@ pub struct Watcher {
 #[derive(Clone, Debug)]
 pub struct Cache {
     cache: watch::Cache,
-    _worker: Worker,
+    worker: Worker,
 }
 
 impl RawClient {
@@ -60,7 +60,7 @@ impl RawClient {
         let prefix: Bytes = prefix.into();
         Ok(Cache {
             cache: self.call(|client| async move { client.cache_with(prefix, options).await })?,
-            _worker: self.worker.clone(),
+            worker: self.worker.clone(),
         })
     }
 }
@@ -112,6 +112,25 @@ impl Iterator for Watcher {
         } else {
             self.next_timeout(Duration::MAX).transpose()
         }
+    }
+}
+
+impl Cache {
+    /// See [`watch::Cache::changed`].
+    #[inline]
+    pub fn changed(&mut self) -> Result<(), WatchError> {
+        self.changed_timeout(Duration::MAX).map(drop)
+    }
+
+    /// Like `changed`, but returns false if `timeout` passes first.
+    #[inline]
+    pub fn changed_timeout(&mut self, timeout: Duration) -> Result<bool, WatchError> {
+        let mut cache = self.cache.clone();
+        let (changed, cache) = self
+            .worker
+            .wait(async move { (tokio::time::timeout(timeout, cache.changed()).await, cache) });
+        self.cache = cache;
+        Ok(changed.ok().transpose()?.is_some())
     }
 }
 

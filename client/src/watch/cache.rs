@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tinykv_keys::Bounds;
+use tokio::sync::watch;
 
 use super::{Source, WatchError};
 use crate::RawClient;
@@ -43,6 +44,7 @@ pub struct CacheOptions {
 pub struct Cache {
     driver: Arc<Driver>,
     state: Arc<RwLock<State>>,
+    changes: watch::Receiver<()>,
     _updater: Arc<Task<()>>,
 }
 
@@ -99,11 +101,26 @@ impl Cache {
             let updater = Updater::new(source, prefix, &options, Arc::clone(&state));
             let watcher = updater.load().await?;
             Ok(Cache {
+                changes: updater.changes.subscribe(),
                 _updater: Arc::new(driver.spawn(Box::pin(updater.run(watcher)))),
                 driver,
                 state,
             })
         })
+    }
+
+    /// Waits until a key has been written or has expired since the last such call, or since the cache was
+    /// loaded. Later reads reflect the change. Several changes may count as one, and a reload always counts.
+    /// Each clone keeps its own place. The call is safe to cancel.
+    ///
+    /// # Errors
+    /// Returns the [error](Cache::error) that has stopped the updates.
+    pub async fn changed(&mut self) -> Result<(), WatchError> {
+        let stopped = || crate::Error::bad_request("the cache's runtime has stopped").into();
+        self.changes
+            .changed()
+            .await
+            .map_err(|_| self.error().unwrap_or_else(stopped))
     }
 
     /// Returns the value of a key. The key includes the prefix.

@@ -62,6 +62,10 @@ impl Contents {
         }
     }
 
+    pub(super) fn next_expiry(&self) -> Option<SystemTime> {
+        self.expiries.first().map(|it| it.0)
+    }
+
     pub(super) fn remove_expired(&mut self, now: SystemTime) {
         while let Some((_, key)) = self.expiries.first().filter(|it| it.0 <= now).cloned() {
             self.remove(&key);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use super::CacheOptions;
 use super::contents::Contents;
@@ -29,6 +30,8 @@ pub(super) struct Updater {
     watch: Watch,
     bytes_max: usize,
     state: Arc<RwLock<State>>,
+    /// Signals each change once it is visible.
+    pub(super) changes: watch::Sender<()>,
 }
 
 impl Updater {
@@ -47,6 +50,7 @@ impl Updater {
             },
             bytes_max: options.bytes_max,
             state,
+            changes: watch::Sender::new(()),
         }
     }
 
@@ -79,11 +83,44 @@ impl Updater {
 
     async fn follow(&self, mut watcher: Watcher) -> Result<Infallible, WatchError> {
         loop {
-            match watcher.step().await {
-                Ok(batch) => self.apply(&mut self.state.write(), &watcher, batch.as_ref())?,
-                Err(WatchError::HistoryGone { .. }) => watcher = self.reload().await?,
+            let step = tokio::select! {
+                biased;
+                step = watcher.step() => step,
+                () = self.next_expiry() => Ok(None),
+            };
+            let has_changed = match step {
+                Ok(batch) => {
+                    let mut state = self.state.write();
+                    let bytes = state.contents.bytes();
+                    self.apply(&mut state, &watcher, batch.as_ref())?;
+                    batch.is_some_and(|it| !it.changes.is_empty())
+                        || state.contents.bytes() != bytes
+                }
+                Err(WatchError::HistoryGone { .. }) => {
+                    watcher = self.reload().await?;
+                    true
+                }
                 Err(error) => return Err(error),
+            };
+            if has_changed {
+                self.changes.send_replace(());
             }
+        }
+    }
+
+    /// Waits until a value expires, which no feed reports.
+    async fn next_expiry(&self) {
+        let now = self.source.driver.now();
+        let wait = {
+            let state = self.state.read();
+            state
+                .contents
+                .next_expiry()
+                .map(|at| at.duration_since(state.clock.at(now)).unwrap_or_default())
+        };
+        match wait {
+            Some(wait) => self.source.driver.sleep_until(now + wait).await,
+            None => std::future::pending().await,
         }
     }
 
