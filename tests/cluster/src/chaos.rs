@@ -19,6 +19,7 @@ mod fleet;
 mod judge;
 mod load;
 mod nemesis;
+mod serializability;
 mod tellers;
 mod topology;
 mod transfers;
@@ -48,6 +49,7 @@ use copier::Copier;
 use fleet::{Fleet, STORES};
 use load::{DISK_FULL, History, Load, PARTS, client_of, probe_key, split_keys};
 use nemesis::{FaultContext, FaultStats};
+use serializability::Serializability;
 use tellers::Tellers;
 use topology::Topology;
 use transfers::Transfers;
@@ -231,6 +233,8 @@ impl Run<'_> {
         let drawing = AllocationLoad::start(&placements, ALLOCATION_PAUSE);
         let load = Load::start(&placements, self.history, &mut self.random);
         let tellers = Tellers::start(&placements, &mut self.random).await?;
+        let serializability =
+            Box::pin(Serializability::start(&placements, &mut self.random)).await?;
         let transfers = Transfers::start(self.fleet.cluster.resp())?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
@@ -242,6 +246,7 @@ impl Run<'_> {
         let changes = topology.stop().await?;
         load.stop(&placements).await?;
         let transactions = Box::pin(tellers.stop(&placements)).await?;
+        let serializable = serializability.stop().await?;
         let transfers = match transfers {
             Some(transfers) => Some(transfers.stop().await?),
             None => None,
@@ -261,6 +266,7 @@ impl Run<'_> {
             struck,
             recovery,
             transactions,
+            serializable,
             transfers,
             copy,
             audit,

@@ -18,7 +18,7 @@ pub(super) fn append(value: Option<&str>, element: u64) -> String {
 }
 
 /// Parses the elements of a list, or returns `None` if the value is not a list.
-fn elements(value: &str) -> Option<Vec<u64>> {
+pub(super) fn elements(value: &str) -> Option<Vec<u64>> {
     let list = value.strip_prefix("list ")?.split('#').next()?;
     list.split(' ').map(|it| it.parse().ok()).collect()
 }
@@ -74,7 +74,7 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
     }
 }
 
-type DependencyGraph = BTreeMap<u64, BTreeSet<u64>>;
+pub(super) type DependencyGraph = BTreeMap<u64, BTreeSet<u64>>;
 
 fn dependency_graph(
     builds: &BTreeSet<(u64, u64)>,
@@ -94,7 +94,7 @@ fn dependency_graph(
 }
 
 /// Returns a path of transactions that ends in a cycle, if there is one.
-fn find_cycle(steps: &DependencyGraph) -> Option<Vec<u64>> {
+pub(super) fn find_cycle(steps: &DependencyGraph) -> Option<Vec<u64>> {
     let mut done = BTreeSet::new();
     for start in steps.keys().copied() {
         let mut path = vec![start];

@@ -24,6 +24,7 @@ pub(super) struct Evidence {
     pub(super) changes: Changes,
     pub(super) regions: u64,
     pub(super) transactions: u64,
+    pub(super) serializable: u64,
     pub(super) transfers: Option<u64>,
     pub(super) copy: CopyReport,
     pub(super) audit: AuditReport,
@@ -54,6 +55,8 @@ pub struct Report {
     pub keys: usize,
     /// Number of committed transactions, all checked for isolation.
     pub transactions: u64,
+    /// Number of serializable transactions, which had no cycle of dependencies.
+    pub serializable: u64,
     /// Number of cross-region `MULTI` transfers, which preserved the total balance. `None` if
     /// redis-py is unavailable.
     pub transfers: Option<u64>,
@@ -94,6 +97,7 @@ pub(super) fn check_run(evidence: Evidence) -> Result<Report, String> {
         undetermined: checked.unknown as u64,
         keys: checked.keys,
         transactions: evidence.transactions,
+        serializable: evidence.serializable,
         transfers: evidence.transfers,
         copy: evidence.copy,
         audit: evidence.audit,
@@ -160,6 +164,11 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "  {transactions} transactions isolated; {transfers} transfers by MULTI kept the sum"
+        )?;
+        writeln!(
+            f,
+            "  {} serializable transactions without a cycle; write skew and phantoms beside them",
+            self.serializable
         )?;
         writeln!(f, "  the feed's copy equals an export: {:?}", self.copy)?;
         writeln!(f, "  resolved timestamps kept the sum: {:?}", self.audit)?;
