@@ -30,6 +30,7 @@ use self::task::Task;
 use super::runtime::Tasks;
 use super::workload::ClientOperation;
 
+pub(super) use self::link::key_of;
 pub(super) use self::message::{Asked, AttemptId, Method, Packet};
 pub(super) use self::proposed_writes::ProposedWrites;
 pub(super) use self::replicas::ReplicaChoice;

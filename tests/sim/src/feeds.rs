@@ -85,8 +85,6 @@ struct State {
     resolved_min: u64,
     /// The number of values made so far.
     values: u64,
-    /// For each write that the report lacks, whether it succeeded.
-    outcomes: Vec<bool>,
     /// The lines that the trace lacks.
     lines: Vec<String>,
     /// Whether the watchers have received the last writes, and have stopped.
@@ -246,15 +244,11 @@ impl Feeds {
         Ok(())
     }
 
-    /// Adds the latest batches to the trace, and the latest writes to the report.
+    /// Adds the latest batches to the trace.
     pub(super) fn report(&self, context: &mut Context) {
         let mut state = self.state();
         for line in state.lines.drain(..) {
             context.trace(format_args!("{line}"));
-        }
-        for succeeded in state.outcomes.drain(..) {
-            context.report.operations += 1;
-            context.report.succeeded += u64::from(succeeded);
         }
     }
 

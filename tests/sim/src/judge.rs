@@ -127,6 +127,12 @@ const MUST_HIT: &[&str] = &[
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
     "all_volumes_replaced",
+    "lock_acquired",
+    "lock_lost",
+    "write_fenced_off",
+    "validation_failed",
+    "cycle_of_write_skew",
+    "cycle_of_phantoms",
     "directory_refused",
     "departed_store_refused",
     "old_copy_refused",

@@ -120,6 +120,8 @@
 //! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |
 //! | K6 | `observed_machine` |
+//! | K9 to K13 | `programs/locks`, `programs/lock_host`: one seed in fifty |
+//! | T5 | `programs/tables`: one seed in fifty |
 //! | U1, U2 | `units/history`: one serial order explains all replies and the final state |
 //! | U3 | `units/calls`: no unit meets damage; `units/records` at the end |
 //! | U4, U6 | `units/clients` |
@@ -154,6 +156,7 @@ mod network;
 mod observed_machine;
 mod placement;
 mod process;
+mod programs;
 mod report;
 mod runtime;
 mod schedule;

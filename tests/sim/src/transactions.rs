@@ -27,6 +27,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use tinykv_checker::Operation;
 use tinykv_client::retry::Failure;
 use tinykv_command::Command;
@@ -42,6 +43,7 @@ use tokio::sync::oneshot;
 
 use super::client::ReplicaChoice;
 use super::feeds::{Feeds, Source};
+use super::programs::Program;
 use super::runtime::Tasks;
 use super::units::Application;
 use teller::Teller;
@@ -61,6 +63,8 @@ pub(super) struct Bank {
     tellers: usize,
     /// The clients of Redis's commands, which replace the tellers in some seeds.
     pub(super) application: Option<Arc<Application>>,
+    /// The programs that replace the tellers in some seeds.
+    program: Option<Program>,
     /// The watchers. Their writers replace the tellers in some seeds.
     feeds: Option<Arc<Feeds>>,
     /// Calls in flight, by call number. `timers` holds the pending timers in the same way.
@@ -91,6 +95,7 @@ impl Bank {
             findings: None,
             tellers,
             application: None,
+            program: None,
             feeds: None,
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
@@ -111,6 +116,12 @@ impl Bank {
         self
     }
 
+    /// Replaces the tellers and their backups with programs.
+    pub(super) fn only_program(mut self, program: Program) -> Bank {
+        self.program = Some(program);
+        self
+    }
+
     /// Adds watchers of ranges between `keys`.
     pub(super) fn add_feeds(
         &mut self,
@@ -124,6 +135,7 @@ impl Bank {
 
     fn has_tellers(&self) -> bool {
         self.application.is_none()
+            && self.program.is_none()
             && self
                 .feeds
                 .as_ref()
@@ -137,13 +149,19 @@ impl Bank {
         if let Some(application) = self.application.clone() {
             return self.tasks.spawn(application.run(place));
         }
+        if let Some(program) = self.program {
+            let (run, history) = (
+                program.run(Arc::clone(&self.net), self.ends()),
+                Arc::clone(&self.history),
+            );
+            return self.tasks.spawn(run.map(move |()| history.on_audited()));
+        }
         if !self.has_tellers() {
             return;
         }
         if self.tellers == 0 {
             self.tellers = 1;
-            let ends = [0, self.keys.len() - 1].map(|at| self.keys[at].clone());
-            return self.tasks.spawn(self.teller().race_merges(ends));
+            return self.tasks.spawn(self.teller().race_merges(self.ends()));
         }
         let (findings, found) = mpsc::channel();
         self.findings = Some(found);
@@ -176,6 +194,10 @@ impl Bank {
         if self.has_tellers() {
             self.tasks.spawn(self.teller().audit(self.tellers));
         }
+    }
+
+    fn ends(&self) -> [String; 2] {
+        [0, self.keys.len() - 1].map(|at| self.keys[at].clone())
     }
 
     fn teller(&self) -> Teller {
@@ -292,6 +314,9 @@ impl Bank {
         if let Some(application) = &self.application {
             return application.pending_work();
         }
+        if let Some(program) = self.program.filter(|_| !self.history.is_audited()) {
+            return Some(format!("the last calls of {program:?} have no end"));
+        }
         if !self.has_tellers() || self.history.is_audited() {
             return None;
         }
@@ -313,6 +338,11 @@ impl Bank {
             .iter()
             .flat_map(mpsc::Receiver::try_iter)
             .collect()
+    }
+
+    /// Returns whether each operation since the last call has succeeded.
+    pub(super) fn take_outcomes(&self) -> Vec<bool> {
+        self.net.take_outcomes()
     }
 
     /// Returns the probes that were hit since the last call.

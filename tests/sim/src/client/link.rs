@@ -314,7 +314,7 @@ fn is_undetermined(failure: &Failure) -> bool {
 
 /// Returns a key in the region that `point` refers to. Region boundaries are keys of the run,
 /// possibly with a short suffix, so no other boundary falls between the limit and the returned key.
-fn key_of(point: &Point) -> Bytes {
+pub(crate) fn key_of(point: &Point) -> Bytes {
     let limit = match point {
         Point::At(key) => return key.clone(),
         Point::Below(limit) => limit,

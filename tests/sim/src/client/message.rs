@@ -102,7 +102,7 @@ macro_rules! methods {
 
         impl Asked {
             /// Copies a request message of any type.
-            pub(super) fn from_any(request: &dyn Any) -> Asked {
+            pub(crate) fn from_any(request: &dyn Any) -> Asked {
                 $(if let Some(request) = request.downcast_ref::<$request>() {
                     return Asked::$name(request.clone());
                 })*

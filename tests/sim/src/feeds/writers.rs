@@ -222,7 +222,7 @@ impl Feeds {
             result = Box::pin(self.commit(Arc::clone(&host))) => result.is_ok(),
         };
         history.take_probes().into_iter().for_each(probe::hit);
-        self.state().outcomes.push(succeeded);
+        self.net.count(succeeded);
     }
 
     async fn commit(&self, host: Arc<ClientHost>) -> Result<(), TransactionError> {
@@ -264,7 +264,7 @@ impl Feeds {
             attempt,
         );
         let succeeded = Box::pin(sent).await.is_ok();
-        self.state().outcomes.push(succeeded);
+        self.net.count(succeeded);
         succeeded
     }
 

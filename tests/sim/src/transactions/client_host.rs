@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 use super::net::Net;
 use super::text;
-use crate::client::Asked;
+use crate::client::{Asked, key_of};
 
 /// The process dies before one in this many requests.
 const DEATH_ONE_IN: u64 = 40;
@@ -29,6 +29,7 @@ const DEATH_ONE_IN: u64 = 40;
 pub(crate) struct ClientHost {
     net: Arc<Net>,
     history: Arc<History>,
+    death_one_in: u64,
     is_dead: AtomicBool,
     died: Notify,
     /// The timestamp of the last request for a pessimistic lock, which the client does not expose.
@@ -40,9 +41,18 @@ impl ClientHost {
         ClientHost {
             net,
             history,
+            death_one_in: DEATH_ONE_IN,
             is_dead: AtomicBool::new(false),
             died: Notify::new(),
             for_update: AtomicU64::new(0),
+        }
+    }
+
+    /// Sets the mean number of requests before the process dies; 0 means never.
+    pub(crate) fn dying_once_in(self, death_one_in: u64) -> ClientHost {
+        ClientHost {
+            death_one_in,
+            ..self
         }
     }
 
@@ -69,7 +79,7 @@ impl ClientHost {
     where
         R: Ask + Into<Asked>,
     {
-        if self.net.chance(DEATH_ONE_IN) {
+        if self.net.chance(self.death_one_in) {
             self.is_dead.store(true, Ordering::Relaxed);
             self.died.notify_one();
         }
@@ -159,6 +169,7 @@ impl ClientHost {
                 self.history.probe("client_resolved_a_lock");
                 RegionAnswer::ResolveLock(self.attempt(target, it).await?)
             }
+            RegionCall::Scan(it) => RegionAnswer::Scan(self.attempt(target, it).await?),
             RegionCall::Commit(it) => RegionAnswer::Commit(self.attempt(target, it).await?),
             RegionCall::BatchRollback(it) => {
                 RegionAnswer::BatchRollback(self.attempt(target, it).await?)
@@ -197,10 +208,7 @@ impl Host for ClientHost {
     }
 
     fn locate<'a>(&'a self, point: &'a Point) -> BoxFuture<'a, Result<Route, LookupFailure>> {
-        let Point::At(key) = point else {
-            panic!("the workload does not scan backwards");
-        };
-        Box::pin(self.net.locate(KeyView::Encoded, key))
+        Box::pin(async move { self.net.locate(KeyView::Encoded, &key_of(point)).await })
     }
 
     fn send<'a>(

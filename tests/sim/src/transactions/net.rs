@@ -61,6 +61,8 @@ struct State {
     /// Number of requests that were scheduled to arrive a second time.
     late_copies: u64,
     is_closing: bool,
+    /// For each operation that the report lacks, whether it succeeded.
+    outcomes: Vec<bool>,
 }
 
 /// The error of a call that failed permanently or whose outcome is unknown.
@@ -87,6 +89,7 @@ impl Net {
             last: 0,
             late_copies: 0,
             is_closing: false,
+            outcomes: Vec::new(),
         };
         let state = Mutex::new(state);
         Net { index, state }
@@ -106,6 +109,15 @@ impl Net {
 
     pub(super) fn take(&self) -> Vec<Syscall> {
         std::mem::take(&mut self.state().syscalls)
+    }
+
+    /// Counts an operation of a client that keeps no history.
+    pub(crate) fn count(&self, succeeded: bool) {
+        self.state().outcomes.push(succeeded);
+    }
+
+    pub(super) fn take_outcomes(&self) -> Vec<bool> {
+        std::mem::take(&mut self.state().outcomes)
     }
 
     pub(super) fn close(&self) {

@@ -62,7 +62,7 @@ impl World {
         size = plot.map_or(size, |it| it.resize(size, &mut random));
         let has_units = focus::has_units(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
-        if has_units || focus::has_only_feeds(seed, setup.profile) || rebuild.is_some() {
+        if focus::has_own_clients(seed, setup.profile) || rebuild.is_some() {
             size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
@@ -129,6 +129,7 @@ impl World {
         let world = if has_units { world.with_units() } else { world };
         world
             .with_limits(seed, plot)
+            .with_program(seed)
             .with_feeds(seed)
             .with_replica_reads(seed)
             .with_rot(rot_drill)
@@ -154,6 +155,17 @@ impl World {
             if let Some(bank) = &self.bank {
                 bank.set_replicas(ReplicaChoice::new(random));
             }
+        }
+        self
+    }
+
+    /// Replaces all clients with programs if the seed does.
+    fn with_program(mut self, seed: u64) -> World {
+        if let Some(program) = focus::program(seed, self.setup.profile) {
+            self.clients.clear();
+            self.bank = Some(
+                Bank::new(0, self.keys.clone(), self.context.random.fork()).only_program(program),
+            );
         }
         self
     }

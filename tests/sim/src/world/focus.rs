@@ -4,6 +4,7 @@
 //! of timing can remove it from a batch. A focused seed has only the faults that its race needs, and
 //! has them often. Its checks are those of every other seed.
 
+use super::super::programs::Program;
 use super::super::setup::Profile;
 use super::size::Size;
 
@@ -45,6 +46,23 @@ pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
 /// Returns whether the seed's only clients are watchers and their writers.
 pub(super) fn has_only_feeds(seed: u64, profile: Profile) -> bool {
     profile.expects_full_coverage() && seed % 10 == 8
+}
+
+/// Returns the programs that replace the seed's other clients, if any.
+pub(super) fn program(seed: u64, profile: Profile) -> Option<Program> {
+    match seed % SEEDS_PER_FOCUS {
+        _ if !profile.expects_full_coverage() => None,
+        32 => Some(Program::Locks),
+        42 => Some(Program::Tables {
+            is_serializable: seed / SEEDS_PER_FOCUS % 4 != 3,
+        }),
+        _ => None,
+    }
+}
+
+/// Returns whether the seed replaces the usual clients with ones that need placement.
+pub(super) fn has_own_clients(seed: u64, profile: Profile) -> bool {
+    has_units(seed, profile) || has_only_feeds(seed, profile) || program(seed, profile).is_some()
 }
 
 /// Returns whether watchers join the seed's other clients, provided that it has a bank.

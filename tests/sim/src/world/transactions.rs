@@ -22,6 +22,10 @@ impl World {
             for probe in bank.take_probes() {
                 self.context.report.probe(probe);
             }
+            for succeeded in bank.take_outcomes() {
+                self.context.report.operations += 1;
+                self.context.report.succeeded += u64::from(succeeded);
+            }
             if let Some(application) = &bank.application {
                 application.report(&mut self.context);
             }

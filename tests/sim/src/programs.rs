@@ -1,0 +1,31 @@
+//! Rust programs that replace all other clients in some seeds. They run the shipped client on the bank's
+//! machine, and take `locks` or run serializable transactions on `tables`.
+
+mod lock_host;
+mod locks;
+mod tables;
+
+use std::sync::Arc;
+
+use crate::transactions::Net;
+
+/// The workload of a seed's programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Program {
+    Locks,
+    Tables { is_serializable: bool },
+}
+
+impl Program {
+    /// Runs until the faults are healed and the final state is checked. It uses keys near both `ends` of
+    /// the key space.
+    ///
+    /// # Panics
+    /// A guarantee is violated.
+    pub(super) async fn run(self, net: Arc<Net>, ends: [String; 2]) {
+        match self {
+            Program::Locks => Box::pin(locks::run(net, ends)).await,
+            Program::Tables { is_serializable } => tables::run(net, ends, is_serializable).await,
+        }
+    }
+}
