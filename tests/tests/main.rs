@@ -8,6 +8,7 @@ mod command_line;
 mod compat;
 mod copies;
 mod damage;
+mod examples;
 mod explain;
 mod feeds;
 mod followers;

@@ -1,9 +1,6 @@
 //! The Rust client's streams, caches, blocking watchers and examples, on a real cluster.
 
 #[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
-#[path = "../../client/examples/cache.rs"]
-mod cache_example;
-#[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
 #[path = "../../client/examples/watch.rs"]
 mod watch_example;
 
@@ -68,7 +65,7 @@ fn a_cache_follows_writes_splits_merges_and_expiry() {
         let options = CacheOptions::default().confirmed_every(Some(INTERVAL));
         let cache = client.cache_with("flags/", options).await?;
         assert_eq!(cache.len(), 4);
-        assert!(!cache_example::is_enabled(&cache, "search"));
+        assert_ne!(cache.get("flags/search"), Some("on".into()));
 
         split(&placements, &["flags/p"], PATIENCE).await?;
         client.delete_range("flags/b", "flags/j").await?;
@@ -78,7 +75,7 @@ fn a_cache_follows_writes_splits_merges_and_expiry() {
         until_current(&cache).await;
         let scanned = client.scan(Scan::prefix("flags/")).collect().await?;
         assert_eq!(cache.entries(), scanned);
-        assert!(cache_example::is_enabled(&cache, "search"));
+        assert_eq!(cache.get("flags/search"), Some("on".into()));
 
         let mut redis = Connection::open(&cluster.resp()[0])?;
         redis.call(&["SADD", "flags/set", "member"])?;
