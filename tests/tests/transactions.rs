@@ -2,10 +2,14 @@
 
 mod bank;
 mod command_line;
+mod conditional;
 mod crash;
+mod fenced;
+mod lock_command;
 mod locks;
 mod raw;
 mod reads;
+mod serializable;
 
 #[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
 #[path = "../../client/examples/transactions.rs"]
@@ -13,7 +17,7 @@ mod example;
 
 use std::time::Duration;
 
-use tinykv_client::{TransactionClient, TransactionError, TransactionOptions};
+use tinykv_client::{Options, RawClient, TransactionClient, TransactionError, TransactionOptions};
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, scenario};
 
@@ -57,6 +61,18 @@ fn with_cluster(
         Ok(Err::<_, String>(problem)) => panic!("{problem}"),
         Err(_) => panic!("not done within {TIME_LIMIT:?}"),
     }
+}
+
+/// Like `with_cluster`, for raw keys.
+fn with_raw_client(
+    work: impl AsyncFnOnce(&Cluster, RawClient) -> Result<(), Box<dyn std::error::Error>>,
+) {
+    with_cluster(async |cluster, _| {
+        let client = RawClient::new(&cluster.placements(), Options { deadline: PATIENCE });
+        Box::pin(work(cluster, client))
+            .await
+            .map_err(|error| TransactionError::abort(error.to_string()))
+    });
 }
 
 async fn connect(

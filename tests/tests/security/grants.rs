@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tinykv_client::{LeaderCalls, TransactionClient, TransactionOptions};
+use tinykv_client::lock::LockOptions;
+use tinykv_client::{Expect, LeaderCalls, TransactionClient, TransactionOptions, WriteBatch};
 use tinykv_cluster::Node;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd;
@@ -191,4 +192,30 @@ async fn a_clone_is_protected_like_its_cluster() {
     secured
         .refused(&format!("{get} --user reader"), "read on key `b/1`")
         .await;
+}
+
+#[tokio::test]
+async fn locks_and_conditions_need_grants_on_their_keys() -> Result<(), Box<dyn std::error::Error>>
+{
+    let secured = Secured::running().await;
+    let [writer, reader] = ["writer", "reader"].map(|it| secured.client(secured.password(it)));
+    let lock = writer
+        .lock("a/lock", LockOptions::new().ttl(PATIENCE))
+        .await?;
+    assert_eq!(
+        reader.holder("a/lock").await?.map(|it| it.token),
+        Some(lock.token())
+    );
+    assert!(reader.lock("a/other", LockOptions::new()).await.is_err());
+    assert!(lock.write(WriteBatch::new().put("b/1", "")).await.is_err());
+    assert!(
+        writer
+            .write_if(
+                Expect::new().absent("b/1"),
+                WriteBatch::new().put("a/1", "")
+            )
+            .await
+            .is_err()
+    );
+    Ok(lock.write(WriteBatch::new().put("a/1", "")).await?)
 }

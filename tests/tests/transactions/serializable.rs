@@ -1,0 +1,174 @@
+//! Serializable transactions, and closures with their own errors.
+
+use std::cell::Cell;
+
+use futures::future::try_join_all;
+use tinykv_client::{ClientBuilder, Scan, Transaction, TransactionError, TransactionOptions};
+use tokio::sync::Barrier;
+
+use super::{PATIENCE, connect, key, with_cluster};
+
+#[derive(Debug, PartialEq)]
+enum OwnError {
+    Full,
+    Store(String),
+}
+
+impl From<TransactionError> for OwnError {
+    fn from(error: TransactionError) -> OwnError {
+        OwnError::Store(error.to_string())
+    }
+}
+
+async fn read(transaction: &Transaction, kind: &str) -> Result<(), TransactionError> {
+    let all = Scan::prefix("k");
+    match kind {
+        "get" => transaction.get("k050").await.map(drop),
+        "batch" => transaction.get_many(["k050", "k070"]).await.map(drop),
+        "scan" => transaction.scan(all).collect().await.map(drop),
+        "keys" => transaction.scan(all.keys_only()).collect().await.map(drop),
+        "first" => transaction.scan(all).next().await.map(drop),
+        _ => transaction
+            .scan(all.reverse().limit(1))
+            .collect()
+            .await
+            .map(drop),
+    }
+}
+
+#[test]
+fn a_commit_fails_exactly_if_one_of_its_reads_has_changed() {
+    with_cluster(async |cluster, client| {
+        let in_keyspace = connect(
+            cluster,
+            TransactionOptions::default()
+                .deadline(PATIENCE)
+                .keyspace("DEFAULT"),
+        )
+        .await?;
+        for client in [client, in_keyspace] {
+            let change = |key: &'static str| {
+                client.transaction(move |it| async move {
+                    it.put(key, it.timestamp().to_string());
+                    Ok(())
+                })
+            };
+            change("k050").await?;
+            for (kind, changed, conflicts) in [
+                ("get", "k050", true),
+                ("get", "k051", false),
+                ("batch", "k070", true),
+                ("batch", "k071", false),
+                ("scan", "k150", true),
+                ("scan", "l", false),
+                ("keys", "k150", false),
+                ("keys", "k151", true),
+                ("first", "k010", true),
+                ("first", "k011", false),
+                ("last", "k190", true),
+                ("last", "k189", false),
+            ] {
+                let (writer, reader) = (
+                    client.serializable().begin().await?,
+                    client.serializable().begin().await?,
+                );
+                read(&writer, kind).await?;
+                read(&reader, kind).await?;
+                writer.put("k100", kind);
+                change(changed).await?;
+                reader.commit().await?;
+                match writer.commit().await {
+                    Err(TransactionError::ReadConflict { .. }) if conflicts => {}
+                    result => assert!(
+                        result.is_ok() && !conflicts,
+                        "{kind}, {changed}: {result:?}"
+                    ),
+                }
+            }
+            // A pessimistic lock does not cover an earlier read.
+            let writer = client.serializable().begin_pessimistic().await?;
+            writer.get("k050").await?;
+            change("k050").await?;
+            writer.get_for_update("k050").await?;
+            assert!(matches!(
+                writer.commit().await,
+                Err(TransactionError::ReadConflict { .. })
+            ));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn conflicting_inserts_all_end_beside_steady_readers() {
+    with_cluster(async |_, client| {
+        let client = client.serializable();
+        let insert = async |number: u32| {
+            let inserted = client.try_transaction(async |it| {
+                if it.scan(Scan::prefix("k")).collect().await?.len() == 5 {
+                    return Err(OwnError::Full);
+                }
+                it.put(key(20 * number), "");
+                Ok(())
+            });
+            match inserted.await {
+                Err(OwnError::Store(message)) => Err(TransactionError::abort(message)),
+                result => Ok(usize::from(result.is_ok())),
+            }
+        };
+        let read = async |_| {
+            while client
+                .snapshot()
+                .await?
+                .get_many((0..8).map(|it| key(20 * it)))
+                .await?
+                .len()
+                < 5
+            {}
+            Ok(())
+        };
+        let (inserted, _) = tokio::try_join!(
+            try_join_all((0..8).map(insert)),
+            try_join_all((0..4).map(read))
+        )?;
+        assert_eq!(inserted.iter().sum::<usize>(), 5);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_conflict_is_retried_inside_an_own_error() {
+    with_cluster(async |cluster, client| {
+        let (attempts, both_hold_one) = (Cell::new(0), Barrier::new(2));
+        let cross = async |first, second| {
+            let run = client.try_pessimistic_transaction(async |it| {
+                it.get_for_update(key(first)).await?;
+                if attempts.replace(attempts.get() + 1) < 2 {
+                    both_hold_one.wait().await;
+                }
+                it.get_for_update(key(second)).await?;
+                Ok::<(), OwnError>(())
+            });
+            Box::pin(run).await
+        };
+        assert_eq!(tokio::join!(cross(1, 150), cross(150, 1)), (Ok(()), Ok(())));
+        assert!(attempts.get() > 2);
+
+        let builder = ClientBuilder::new(cluster.placements().join(",")).deadline(PATIENCE);
+        let blocking = builder.connect_transactional_blocking()?.serializable();
+        let result = blocking.try_transaction(|it| {
+            it.put("own", "");
+            if it.get("other")?.is_some() {
+                return Err(OwnError::Full);
+            }
+            let other = blocking.begin()?;
+            other.put("other", "");
+            Ok(other.commit()?)
+        });
+        assert_eq!(
+            (result, blocking.snapshot()?.get_ref("own")?),
+            (Err(OwnError::Full), None)
+        );
+        Ok(())
+    });
+}
