@@ -4,6 +4,7 @@
 //! that a rate would hide. Most rows share one cluster, whose regions are split further between
 //! them.
 
+mod client;
 mod idle;
 mod load;
 mod meter;
@@ -52,6 +53,8 @@ pub(crate) enum Row {
     RedisPipelineRemote,
     /// Hashes against strings, and a follower against the leader
     RedisRatios,
+    /// The CPU time of the Rust client against the redis crate's
+    Client,
     /// Puts of one caller
     LonePut,
     /// Puts
@@ -105,6 +108,7 @@ pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
     let mut run = Run { settings, report };
     let own_cluster = [
         Row::RedisRatios,
+        Row::Client,
         Row::Awake,
         Row::ColdGet,
         Row::Shards,
@@ -118,6 +122,9 @@ pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
     }
     if run.is_selected(Row::RedisRatios) {
         run.redis_ratios().await?;
+    }
+    if run.is_selected(Row::Client) {
+        Box::pin(run.clients()).await?;
     }
     if run.is_selected(Row::Awake) {
         run.awake_regions().await?;
@@ -295,16 +302,17 @@ impl Run<'_> {
         };
         self.alternate(loads.map(|(name, ..)| name), measure, figure)
             .await
+            .map(|it| figure(&it))
     }
 
     /// Measures the loads 0 and 1 in turn. Prints the costs of the pair with the median `figure`, and
-    /// returns that figure.
+    /// returns them.
     async fn alternate(
         &mut self,
         names: [&str; 2],
         measure: impl AsyncFn(usize) -> Outcome<Cost>,
         figure: fn(&[Cost; 2]) -> f64,
-    ) -> Outcome<f64> {
+    ) -> Outcome<[Cost; 2]> {
         let mut pairs = Vec::new();
         for _ in 0..PAIRS {
             pairs.push([measure(0).await?, measure(1).await?]);
@@ -315,7 +323,7 @@ impl Run<'_> {
             self.report.cost(name, cost);
         }
         self.report.pairs(names[1], pairs.iter().map(figure));
-        Ok(figure(median))
+        Ok(pairs.swap_remove(PAIRS / 2))
     }
 
     /// Records the limits that apply to the cost of a single load.

@@ -20,9 +20,9 @@ pub(super) const VALUE_BYTES: usize = 100;
 /// A running load.
 pub(super) enum Load {
     Bench(Box<Bench>),
-    Redis {
-        /// A task for each connection. It ends only if it fails.
-        connections: JoinSet<io::Result<()>>,
+    Tasks {
+        /// A task for each caller. It ends only if it fails.
+        tasks: JoinSet<io::Result<()>>,
         /// Number of replies since the last second ended.
         calls: Arc<AtomicU64>,
     },
@@ -38,8 +38,8 @@ impl Load {
     pub(super) async fn next_second(&mut self) -> io::Result<Progress> {
         match self {
             Load::Bench(bench) => bench.next_second().await,
-            Load::Redis { connections, calls } => {
-                let failure = timeout(Duration::from_secs(1), connections.join_next()).await;
+            Load::Tasks { tasks, calls } => {
+                let failure = timeout(Duration::from_secs(1), tasks.join_next()).await;
                 if let Ok(Some(ended)) = failure {
                     ended??;
                 }
@@ -52,9 +52,7 @@ impl Load {
     pub(super) async fn stop(self) -> io::Result<()> {
         match self {
             Load::Bench(bench) => bench.stop().await?,
-            Load::Redis {
-                mut connections, ..
-            } => connections.shutdown().await,
+            Load::Tasks { mut tasks, .. } => tasks.shutdown().await,
         }
         Ok(())
     }

@@ -14,6 +14,8 @@ pub(super) struct Cost {
     pub(super) calls_per_second: f64,
     /// The work of the stores' threads.
     pub(super) activity: Activity,
+    /// The CPU time per call of this process, in microseconds.
+    pub(super) own_micros: f64,
     pub(super) system_calls: Option<f64>,
     /// The reason why `system_calls` is `None`.
     pub(super) system_calls_problem: Option<String>,
@@ -68,8 +70,10 @@ pub(super) async fn measure(
     let start = Instant::now();
     let old_counters = Counters::fetch(&addresses).await?;
     let old_threads = Threads::read(&processes)?;
+    let old_own = Threads::read(&[std::process::id()])?;
     let calls_per_second = rate(&mut load, start, settings.seconds).await?;
     let start = Instant::now();
+    let own = Threads::read(&[std::process::id()])?.since(&old_own);
     let activity = Threads::read(&processes)?.since(&old_threads);
     let counters = Counters::fetch(&addresses).await?;
     let system_calls = system_calls(&mut load, &processes, start).await?;
@@ -78,6 +82,7 @@ pub(super) async fn measure(
     Ok(Cost {
         calls_per_second,
         activity,
+        own_micros: 1e6 * own.cores() / calls_per_second,
         system_calls: system_calls.as_ref().ok().copied(),
         system_calls_problem: system_calls.err(),
         messages: per_call("tinykv_transport_sent_total"),

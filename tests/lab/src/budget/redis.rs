@@ -93,10 +93,11 @@ impl Run<'_> {
                 )
                 .await
             };
-            let ratio = self
+            let costs = self
                 .alternate([&names[0], &names[1]], measure, super::cpu_ratio)
                 .await?;
-            self.report.record_limit(name, Some(ratio), limit);
+            self.report
+                .record_limit(name, Some(super::cpu_ratio(&costs)), limit);
         }
         Ok(())
     }
@@ -185,7 +186,10 @@ impl RedisLoad {
             stream.set_nodelay(true)?;
             connections.spawn(self.send(stream, Arc::clone(&commands), Arc::clone(&calls)));
         }
-        Ok(Load::Redis { connections, calls })
+        Ok(Load::Tasks {
+            tasks: connections,
+            calls,
+        })
     }
 
     async fn send(

@@ -1,9 +1,11 @@
-//! The counted workloads, which cover the code paths of every put and get in a store.
+//! The counted workloads, which cover the code paths of every put and get in a client and in a store.
 
 use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_client::{Error, Options, RawClient};
+use tinykv_cluster::Cluster;
 use tinykv_engine::{Durability, Standalone, StandaloneOptions};
 use tinykv_node::transport::{decode_messages, encode_messages};
 use tinykv_raft::{
@@ -21,7 +23,17 @@ const FOLLOWER: PeerId = PeerId(2);
 const VOTE_HOLD: Duration = Duration::from_millis(500);
 
 /// All counted workloads.
-pub(crate) const WORKLOADS: [Workload; 5] = [
+pub(crate) const WORKLOADS: [Workload; 7] = [
+    Workload {
+        name: "client_get",
+        operations: 1_000,
+        run: |count| client(count, async |it| it.get("key").await.map(drop)),
+    },
+    Workload {
+        name: "client_put",
+        operations: 1_000,
+        run: |count| client(count, async |it| it.put("key", &VALUE[..]).await),
+    },
     Workload {
         name: "engine_put",
         operations: 20_000,
@@ -48,6 +60,33 @@ pub(crate) const WORKLOADS: [Workload; 5] = [
         run: decode,
     },
 ];
+
+/// Measures a call to a real store. There is one caller, because the size of batches depends on timing.
+fn client(count: u32, call: impl AsyncFn(&RawClient) -> Result<(), Error>) {
+    const WARM_UP_CALLS: u32 = 50;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    let mut cluster = Cluster::new(&crate::program::ctl().expect("built"), 1, 1).expect("a plan");
+    cluster.start_all().expect("started");
+    let client = RawClient::new(
+        &cluster.placements(),
+        Options {
+            deadline: Duration::from_secs(60),
+        },
+    );
+    let repeat = async |count| {
+        for _ in 0..count {
+            call(&client).await.expect("served");
+        }
+    };
+    runtime
+        .block_on(client.put("key", &VALUE[..]))
+        .expect("written");
+    runtime.block_on(repeat(WARM_UP_CALLS));
+    counted(|| runtime.block_on(repeat(count)));
+}
 
 /// Returns `count` keys in pseudorandom order.
 fn keys(count: u32) -> Vec<Bytes> {
