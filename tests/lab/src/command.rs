@@ -7,6 +7,7 @@ mod bank;
 mod budget;
 mod chaos;
 mod check;
+mod client;
 #[cfg(feature = "compare")]
 mod compare_cluster;
 #[cfg(feature = "compare")]
@@ -52,6 +53,7 @@ pub(crate) enum Command {
     Kill9(kill9::Args),
     Hosts(hosts::Args),
     Locks(locks::Args),
+    Client(client::Args),
     Overload(overload::Args),
     Containers(containers::Args),
     Descriptors(descriptors::Args),
@@ -88,6 +90,7 @@ impl Command {
             Command::Check(args) => check::main(args),
             Command::Kill9(args) => kill9::main(args),
             Command::Hosts(args) => hosts::main(args),
+            Command::Client(args) => client::main(args),
             Command::Locks(args) => locks::main(args),
             Command::Overload(args) => overload::main(args),
             Command::Containers(args) => containers::main(args),
