@@ -182,7 +182,7 @@ impl Link {
         let connected = self.connections.get(address.as_str());
         let cause = match timeout_at(self.clock.instant(deadline), connected).await {
             Ok(Ok(connection)) => {
-                let channel = connection.channel.to(self.recipient());
+                let channel = connection.channel.clone().to(self.recipient());
                 return Ok(Leader { address, channel });
             }
             Ok(Err(cause)) => cause.to_string(),

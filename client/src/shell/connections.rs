@@ -35,31 +35,25 @@ const CONNECTIONS_MAX: usize = 1_024;
 pub(crate) struct Connections {
     clock: Clock,
     pub(crate) credentials: Credentials,
-    pool: Mutex<Pool>,
-}
-
-#[derive(Debug, Default)]
-struct Pool {
-    by_address: BTreeMap<Arc<str>, PoolEntry>,
-    /// Numbers the connections, so that a late failure of an old connection does not drop its
-    /// replacement.
-    next_number: u64,
+    pool: Mutex<BTreeMap<Arc<str>, ConnectFuture>>,
 }
 
 /// The result of an attempt to connect.
-type ConnectFuture = Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>;
+type ConnectFuture = Shared<BoxFuture<'static, Result<Arc<Connection>, Arc<str>>>>;
 
-/// A connection that is established or being established.
+/// The time at which data was last received on a connection.
 #[derive(Clone, Debug)]
-struct PoolEntry {
-    number: u64,
-    channel: ConnectFuture,
-    state: Arc<State>,
+pub(super) struct LastReceived {
+    clock: Clock,
+    /// The time on `clock`, in microseconds.
+    at: Arc<AtomicU64>,
 }
 
-/// The state that all calls on a connection share.
+/// An established connection, and the state that all its calls share.
 #[derive(Debug)]
-struct State {
+pub(crate) struct Connection {
+    pub(crate) channel: Channel,
+    address: Arc<str>,
     last_received: LastReceived,
     /// The connection's batch stream; used only for stores.
     batch_stream: Arc<BatchStream>,
@@ -70,85 +64,95 @@ struct State {
     opened_at: Instant,
 }
 
-/// The time at which data was last received on a connection.
-#[derive(Clone, Debug)]
-pub(super) struct LastReceived {
-    clock: Clock,
-    /// The time on `clock`, in microseconds.
-    at: Arc<AtomicU64>,
-}
-
-/// A connection in use.
-#[derive(Clone, Debug)]
-pub(crate) struct Connection {
-    pub(crate) channel: Channel,
-    address: Arc<str>,
-    number: u64,
-    state: Arc<State>,
-}
-
 impl Connections {
     pub(crate) fn new(clock: Clock, credentials: Credentials) -> Connections {
         Connections {
             clock,
             credentials,
-            pool: Mutex::new(Pool::default()),
+            pool: Mutex::default(),
         }
     }
 
     /// Returns the connection to an address, opening it if necessary. The error is a readable
     /// message.
-    pub(crate) async fn get(&self, address: &str) -> Result<Connection, Arc<str>> {
-        let (address, pooled) = self
-            .pool
+    pub(crate) async fn get(&self, address: &str) -> Result<Arc<Connection>, Arc<str>> {
+        self.entry(address).await
+    }
+
+    /// Returns the connection to an address if it is open.
+    pub(super) fn get_open(&self, address: &str) -> Option<Arc<Connection>> {
+        self.pool
             .lock()
-            .entry(address, self.clock, &self.credentials);
-        match pooled.channel.clone().await {
-            Ok(channel) => Ok(Connection {
-                channel,
-                address,
-                number: pooled.number,
-                state: pooled.state,
-            }),
-            Err(cause) => {
-                self.pool.lock().remove(&address, pooled.number);
-                Err(cause)
-            }
+            .get(address)?
+            .peek()?
+            .as_ref()
+            .ok()
+            .filter(|it| it.is_usable())
+            .cloned()
+    }
+
+    /// Returns the connection that is open or being opened, or else starts a new attempt.
+    fn entry(&self, address: &str) -> ConnectFuture {
+        let mut pool = self.pool.lock();
+        if let Some(pooled) = pool.get(address)
+            && pooled
+                .clone()
+                .now_or_never()
+                .is_none_or(|it| it.is_ok_and(|it| it.is_usable()))
+        {
+            return pooled.clone();
         }
+        if pool.len() == CONNECTIONS_MAX {
+            pool.pop_first();
+        }
+        let pooled = connect(address.into(), self.clock, &self.credentials);
+        pool.insert(address.into(), pooled.clone());
+        pooled
     }
 
     /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
-        connection.state.last_received.touch();
+        connection.last_received.touch();
     }
 
-    /// Removes a failed connection from the pool.
+    /// Removes a failed connection from the pool, unless it has been replaced.
     pub(crate) fn on_failure(&self, connection: &Connection) {
-        self.pool
-            .lock()
-            .remove(&connection.address, connection.number);
+        let mut pool = self.pool.lock();
+        if let Some(Ok(pooled)) = pool.get(&connection.address).and_then(Shared::peek)
+            && std::ptr::eq(&**pooled, connection)
+        {
+            pool.remove(&connection.address);
+        }
     }
 
     /// Removes the connection to an address at which the wrong process has answered.
     pub(crate) fn close(&self, address: &str) {
-        self.pool.lock().by_address.remove(address);
+        self.pool.lock().remove(address);
     }
 
     /// Handles a timeout: drops the connection if it has received nothing since `since`.
     pub(crate) fn on_timeout(&self, connection: &Connection, since: Duration) {
-        if connection.state.last_received.last() < since {
+        if connection.last_received.last() < since {
             self.on_failure(connection);
         }
     }
 }
 
 impl Connection {
+    /// Returns whether new calls may use the connection. A closed channel would reconnect by itself, but a
+    /// write that waits for that is not provably unsent.
+    fn is_usable(&self) -> bool {
+        let traffic = self.channel.traffic();
+        let is_old = traffic.is_relayed() && self.opened_at.elapsed() > RELAYED_AGE_MAX;
+        !traffic.was_closed() && !is_old && !self.batch_stream.is_closing()
+    }
+
     pub(super) fn probe(&self) -> &Probe {
-        &self.state.probe
+        &self.probe
     }
 
     pub(super) fn uploads(&self) -> &UploadWindow {
-        &self.state.uploads
+        &self.uploads
     }
 
     /// Returns the channel for requests to a store of `cluster`.
@@ -157,16 +161,14 @@ impl Connection {
             cluster,
             store: None,
         };
-        self.state
-            .to_store
+        self.to_store
             .get_or_init(|| self.channel.clone().to(recipient))
     }
 
     /// Returns the batch stream if it is open, and otherwise starts opening it.
     pub(super) fn stream(&self, cluster: u64) -> Option<Arc<OpenStream>> {
-        self.state
-            .batch_stream
-            .stream(self.store_channel(cluster), &self.state.last_received)
+        self.batch_stream
+            .stream(self.store_channel(cluster), &self.last_received)
     }
 }
 
@@ -182,83 +184,27 @@ impl LastReceived {
     }
 }
 
-impl PoolEntry {
-    /// Returns whether the connection is open or being opened. A closed channel would reconnect by
-    /// itself, but a write that waits for that is not provably unsent.
-    fn is_usable(&self) -> bool {
-        let is_open = |connected: &Result<Channel, _>| {
-            connected.as_ref().is_ok_and(|it| {
-                let is_old =
-                    it.traffic().is_relayed() && self.state.opened_at.elapsed() > RELAYED_AGE_MAX;
-                !it.traffic().was_closed() && !is_old
-            })
-        };
-        match self.channel.peek() {
-            Some(connected) => is_open(connected) && !self.state.batch_stream.is_closing(),
-            None => self
-                .channel
-                .clone()
-                .now_or_never()
-                .is_none_or(|it| is_open(&it)),
-        }
-    }
-}
-
-impl Pool {
-    /// Returns the pool entry for an address, creating it if necessary.
-    fn entry(
-        &mut self,
-        address: &str,
-        clock: Clock,
-        credentials: &Credentials,
-    ) -> (Arc<str>, PoolEntry) {
-        if let Some((address, pooled)) = self.by_address.get_key_value(address)
-            && pooled.is_usable()
-        {
-            return (address.clone(), pooled.clone());
-        }
-        if self.by_address.len() == CONNECTIONS_MAX {
-            self.by_address.pop_first();
-        }
-        self.next_number += 1;
-        let address: Arc<str> = Arc::from(address);
-        let pooled = PoolEntry {
-            number: self.next_number,
-            channel: connect(&address, credentials),
-            state: Arc::new(State {
-                last_received: LastReceived {
-                    clock,
-                    at: Arc::default(),
-                },
-                batch_stream: Arc::default(),
-                to_store: OnceLock::new(),
-                probe: Probe::default(),
-                uploads: UploadWindow::default(),
-                opened_at: Instant::now(),
-            }),
-        };
-        self.by_address.insert(address.clone(), pooled.clone());
-        (address, pooled)
-    }
-
-    /// Drops the connection to an address if it still has this number.
-    fn remove(&mut self, address: &str, number: u64) {
-        if self
-            .by_address
-            .get(address)
-            .is_some_and(|pooled| pooled.number == number)
-        {
-            self.by_address.remove(address);
-        }
-    }
-}
-
 /// Opens a connection in a task, which continues when its first callers have timed out.
-fn connect(address: &str, credentials: &Credentials) -> ConnectFuture {
+fn connect(address: Arc<str>, clock: Clock, credentials: &Credentials) -> ConnectFuture {
     let mut task = JoinSet::new();
-    task.spawn(credentials.open_channel(address));
+    task.spawn(credentials.open_channel(&address));
     let joined = async move { task.join_next().await.expect("the set has a task")? };
+    let opened_at = Instant::now();
+    let connection = move |channel| Connection {
+        channel,
+        address,
+        last_received: LastReceived {
+            clock,
+            at: Arc::default(),
+        },
+        batch_stream: Arc::default(),
+        to_store: OnceLock::new(),
+        probe: Probe::default(),
+        uploads: UploadWindow::default(),
+        opened_at,
+    };
     joined
+        .map_ok(|channel| Arc::new(connection(channel)))
         .map_err(|error| Arc::from(error.to_string()))
         .boxed()
         .shared()

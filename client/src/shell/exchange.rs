@@ -2,11 +2,13 @@
 
 use std::error::Error;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Recipient;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
 
 use super::Driver;
@@ -41,18 +43,20 @@ pub(super) async fn exchange(
     }
     let pool = messages.pool();
     let connections = pool.as_deref().unwrap_or(connections);
-    let mut connection = connect(driver, connections, target, deadline).await?;
-    let (bytes, mut _room) = (messages.upload_bytes(), None);
-    if bytes > SMALL_BYTES_MAX {
-        _room = Some(
-            connection
-                .uploads()
-                .reserve(bytes, deadline.saturating_sub(clock.now()))
-                .await?,
-        );
-        // The connection may have failed meanwhile.
-        connection = connect(driver, connections, target, deadline).await?;
-    }
+    let bytes = messages.upload_bytes();
+    let (connection, _room) = match connections.get_open(&target.address) {
+        Some(connection) if bytes <= SMALL_BYTES_MAX => (connection, None),
+        _ => {
+            Box::pin(connect_with_room(
+                driver,
+                connections,
+                target,
+                bytes,
+                deadline,
+            ))
+            .await?
+        }
+    };
     let give_up = pin!(async {
         match call.access() {
             Access::Write => driver.give_up_write(target, &connection, deadline).await,
@@ -104,13 +108,36 @@ pub(super) async fn exchange(
     }
 }
 
+/// Like [`connect`], and reserves room in the upload window for a large request.
+async fn connect_with_room(
+    driver: &Driver,
+    connections: &Connections,
+    target: &Target,
+    bytes: usize,
+    deadline: Duration,
+) -> Result<(Arc<Connection>, Option<OwnedSemaphorePermit>), Failure> {
+    let connection = connect(driver, connections, target, deadline).await?;
+    if bytes <= SMALL_BYTES_MAX {
+        return Ok((connection, None));
+    }
+    let room = connection
+        .uploads()
+        .reserve(bytes, deadline.saturating_sub(driver.now()))
+        .await?;
+    // The connection may have failed meanwhile.
+    Ok((
+        connect(driver, connections, target, deadline).await?,
+        Some(room),
+    ))
+}
+
 /// Returns the connection to a target, and opens it if necessary.
 async fn connect(
     driver: &Driver,
     connections: &Connections,
     target: &Target,
     deadline: Duration,
-) -> Result<Connection, Failure> {
+) -> Result<Arc<Connection>, Failure> {
     tokio::select! {
         biased;
         connected = connections.get(&target.address) => {
