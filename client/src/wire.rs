@@ -12,4 +12,5 @@ pub use ask::Ask;
 pub use convert::{context, failure, route};
 pub use transactional::decode_bounds;
 pub(crate) use transactional::{LOCK_LOST, TOO_OLD, decode_error};
+pub(crate) use verdict::check_response;
 pub use verdict::verdict;

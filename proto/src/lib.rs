@@ -23,6 +23,7 @@
 //! from, so copy any data that outlives the request. These types are confined to a crate's edge
 //! modules; no core uses them.
 
+pub mod batch;
 mod unary;
 
 #[expect(

@@ -9,45 +9,39 @@
 //! it can be cancelled, or resent after the stream ends. Afterwards, as with a unary call, only a
 //! response reveals its outcome (K2).
 //!
-//! Limits: the queue holds [`QUEUE_CALLS_MAX`] requests of up to [`REQUEST_BYTES_MAX`] each;
-//! further callers wait until their own deadlines. Larger requests are sent as unary calls, so that
-//! they do not delay small ones.
+//! A call that finds the [queue](calls) full backs off. A request over [`REQUEST_BYTES_MAX`] is sent as a
+//! unary call, so that it does not delay small ones.
 
-use std::collections::BTreeMap;
-use std::future::pending;
-use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+mod calls;
+
+use std::future::{pending, poll_fn};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
-use futures::Stream;
-use futures::stream::unfold;
+use bytes::Bytes;
+use futures::{FutureExt, stream};
 use parking_lot::Mutex;
-use tinykv_proto::tikvpb::batch_commands_request::Request;
-use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
-use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
-use tinykv_proto::tikvpb::tikv_client::TikvClient;
-use tinykv_proto::tikvpb::{
-    BatchCommandsEmptyRequest, BatchCommandsRequest, BatchCommandsResponse,
-};
+use prost::Message;
+use tinykv_proto::batch::{self, Responses};
+use tinykv_proto::tikvpb::BatchCommandsEmptyResponse;
 use tinykv_tls::Channel;
-use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tonic::client::Grpc;
 use tonic::{Code, Status, Streaming};
 
 use super::connections::{LastReceived, root_cause};
 use super::rpc::RESPONSE_BYTES_MAX;
 use crate::retry::Failure;
+use calls::Calls;
 
 /// Maximum size of a request on the stream, in bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum number of queued requests.
-const QUEUE_CALLS_MAX: usize = 1_024;
-
-/// Maximum number of requests in one message.
-const BATCH_REQUESTS_MAX: usize = 128;
+/// The kind of the no-op command.
+const EMPTY: u32 = 255;
 
 /// Timeout for opening the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,37 +76,24 @@ enum State {
 /// An open stream. It ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct OpenStream {
-    queue: mpsc::Sender<QueuedRequest>,
-    waiting: Arc<PendingReplies>,
-    next_id: AtomicU64,
+    calls: Arc<Mutex<Calls>>,
     /// Whether the store accepts Redis commands on the stream.
     serves_units: bool,
     /// The task that reads responses.
     _reader: JoinSet<()>,
 }
 
-/// A request that was not taken yet.
-#[derive(Debug)]
-struct QueuedRequest {
-    id: u64,
-    command: Asked,
-    ticket: Arc<Ticket>,
-    reply: Reply,
+/// Ends a stream when it is dropped, also if that is because its runtime has stopped.
+struct EndGuard {
+    calls: Arc<Mutex<Calls>>,
+    cause: String,
 }
 
-/// The channel for a request's response or error.
-type Reply = oneshot::Sender<Result<Answer, Arc<str>>>;
-
-/// Resolves the race between the stream taking a request and the caller cancelling it. The first to
-/// claim the ticket wins.
-#[derive(Debug, Default)]
-struct Ticket(AtomicBool);
-
-/// Requests that were taken and await a response.
-#[derive(Debug)]
-struct PendingReplies {
-    /// Reply channels by request ID; `None` once the stream has ended.
-    replies: Mutex<Option<BTreeMap<u64, Reply>>>,
+/// Cancels a call when it is dropped.
+struct CallGuard<'a> {
+    calls: &'a Mutex<Calls>,
+    /// `None` before the request is queued, and after the call has ended.
+    id: Option<u64>,
 }
 
 /// The failure of a request on a stream.
@@ -155,7 +136,7 @@ impl BatchStream {
     ) -> Option<Arc<OpenStream>> {
         let mut state = self.state.lock();
         match &*state {
-            State::Open(stream) if stream.waiting.is_open() => return Some(stream.clone()),
+            State::Open(stream) if stream.calls.lock().is_open() => return Some(stream.clone()),
             State::Opening(_) | State::Failed { again_at: None } => return None,
             State::Failed { again_at: Some(at) } if Instant::now() < *at => return None,
             State::Unused | State::Open(_) | State::Failed { .. } => {}
@@ -195,42 +176,30 @@ impl OpenStream {
         owner: Weak<BatchStream>,
         last_received: LastReceived,
     ) -> Result<OpenStream, Status> {
-        let (queue, requests) = mpsc::channel(QUEUE_CALLS_MAX);
-        let waiting = Arc::new(PendingReplies {
-            replies: Mutex::new(Some(BTreeMap::new())),
-        });
         let mut stream = OpenStream {
-            queue,
-            waiting: waiting.clone(),
-            next_id: AtomicU64::new(0),
+            calls: Arc::default(),
             serves_units: false,
             _reader: JoinSet::new(),
         };
-        let mut client = TikvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = async {
-            let answers = client.batch_commands(outgoing_batches(requests, waiting.clone()));
-            let mut reader = JoinSet::new();
-            match answers.await {
-                Ok(answers) => {
-                    reader.spawn(read_responses(
-                        answers.into_inner(),
-                        waiting.clone(),
-                        owner,
-                        last_received,
-                    ));
-                    Ok(reader)
-                }
-                Err(status) => {
-                    waiting.end("the stream did not open");
-                    Err(status)
-                }
-            }
+            let calls = Arc::clone(&stream.calls);
+            let guard = EndGuard {
+                calls: Arc::clone(&calls),
+                cause: "the stream ended".to_owned(),
+            };
+            let client = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            let requests = stream::poll_fn(move |context| calls.lock().poll_take(context.waker()));
+            let (responses, mut reader) = (batch::open(client, requests).await?, JoinSet::new());
+            reader.spawn(read_responses(responses, guard, owner, last_received));
+            Ok::<_, Status>(reader)
         };
-        let nothing = Asked::Empty(BatchCommandsEmptyRequest::default());
+        let nothing = |id, buffer: &mut _| batch::begin_call(buffer, id, EMPTY, 0);
         let (reader, answered) = tokio::join!(opened, stream.call(nothing, pending()));
         stream._reader = reader?;
-        let answer = answered.map_err(|_| Status::unavailable("the stream gave no answer"))?;
-        stream.serves_units = matches!(answer, Answer::Empty(it) if it.serves_units);
+        let answer = answered.ok().and_then(|it| batch::unwrap_call(it, EMPTY));
+        let answer = answer.ok_or_else(|| Status::unavailable("the stream gave no answer"))?;
+        stream.serves_units =
+            BatchCommandsEmptyResponse::decode(answer).is_ok_and(|it| it.serves_units);
         Ok(stream)
     }
 
@@ -238,167 +207,96 @@ impl OpenStream {
         self.serves_units
     }
 
-    /// Sends one request and waits for its response until `give_up` resolves. Dropping the
-    /// future cancels the request.
-    pub(super) async fn call(
+    /// Sends the request that `encode` appends, given its id, and waits for the encoded response until
+    /// `give_up` resolves. Dropping the future cancels the request.
+    pub(super) fn call(
         &self,
-        asked: Asked,
-        give_up: impl Future<Output = Failure>,
-    ) -> Result<Answer, StreamError> {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (reply, answer) = oneshot::channel();
-        let called = CallGuard {
-            id,
-            ticket: Arc::default(),
-            waiting: &self.waiting,
+        mut encode: impl FnMut(u64, &mut Vec<u8>),
+        mut give_up: impl Future<Output = Failure> + Unpin,
+    ) -> impl Future<Output = Result<Bytes, StreamError>> {
+        let mut guard = CallGuard {
+            calls: &self.calls,
+            id: None,
         };
-        let queued = QueuedRequest {
-            id,
-            command: asked,
-            ticket: called.ticket.clone(),
-            reply,
-        };
-        let mut give_up = pin!(give_up);
-        tokio::select! {
-            biased;
-            sent = self.queue.send(queued) => sent.map_err(|_| StreamError::NotTaken)?,
-            _ = &mut give_up => return Err(StreamError::NotTaken),
-        }
-        let answered = tokio::select! {
-            biased;
-            answer = answer => Ok(answer),
-            failure = give_up => Err(failure),
-        };
-        match answered {
-            Ok(Ok(Ok(answer))) => Ok(answer),
-            Ok(Ok(Err(cause))) => Err(StreamError::Lost(cause)),
-            _ if called.ticket.claim() => Err(StreamError::NotTaken),
-            Ok(Err(_)) => Err(StreamError::Lost("the stream ended".into())),
-            Err(failure) => Err(StreamError::Silent(failure)),
-        }
+        poll_fn(move |context| {
+            if let Some(id) = guard.id {
+                if let Poll::Ready(result) = guard.calls.lock().poll_result(id, context.waker()) {
+                    guard.id = None;
+                    return Poll::Ready(result);
+                }
+            } else {
+                let pushed = guard
+                    .calls
+                    .lock()
+                    .push(context.waker().clone(), &mut encode);
+                let (id, writer) = pushed.ok_or(StreamError::NotTaken)?;
+                guard.id = Some(id);
+                writer.into_iter().for_each(Waker::wake);
+            }
+            let failure = ready!(give_up.poll_unpin(context));
+            Poll::Ready(Err(if guard.cancel() {
+                StreamError::Silent(failure)
+            } else {
+                StreamError::NotTaken
+            }))
+        })
     }
 }
 
-/// A guard for a call in progress. Dropping it cancels the call.
-struct CallGuard<'a> {
-    id: u64,
-    ticket: Arc<Ticket>,
-    waiting: &'a PendingReplies,
+impl CallGuard<'_> {
+    /// Returns whether the request was taken.
+    fn cancel(&mut self) -> bool {
+        self.id
+            .take()
+            .is_some_and(|id| self.calls.lock().remove(id))
+    }
 }
 
 impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        if !self.ticket.claim() {
-            self.waiting.forget(self.id);
-        }
+        self.cancel();
     }
 }
 
-impl Ticket {
-    /// Claims the ticket. Returns false if it was already claimed.
-    fn claim(&self) -> bool {
-        !self.0.swap(true, Ordering::AcqRel)
+impl Drop for EndGuard {
+    fn drop(&mut self) {
+        let waiting = self.calls.lock().end(&self.cause);
+        waiting.into_iter().for_each(Waker::wake);
     }
-}
-
-impl PendingReplies {
-    fn is_open(&self) -> bool {
-        self.replies.lock().is_some()
-    }
-
-    /// Takes the requests that have not been cancelled. Takes none after the stream has ended.
-    fn take(&self, queued: Vec<QueuedRequest>) -> BatchCommandsRequest {
-        let mut message = BatchCommandsRequest::default();
-        let mut replies = self.replies.lock();
-        let Some(replies) = replies.as_mut() else {
-            return message;
-        };
-        for one in queued {
-            if one.ticket.claim() {
-                replies.insert(one.id, one.reply);
-                message.request_ids.push(one.id);
-                message.requests.push(Request {
-                    cmd: Some(one.command),
-                });
-            }
-        }
-        message
-    }
-
-    /// Delivers responses to their callers. Responses without a waiting caller are dropped.
-    fn deliver(&self, message: BatchCommandsResponse) {
-        let mut replies = self.replies.lock();
-        let Some(replies) = replies.as_mut() else {
-            return;
-        };
-        for (id, response) in message.request_ids.into_iter().zip(message.responses) {
-            if let Some(reply) = replies.remove(&id) {
-                let answer = response.cmd.ok_or_else(|| Arc::from("an empty answer"));
-                // The caller may just have cancelled the call.
-                let _ = reply.send(answer);
-            }
-        }
-    }
-
-    fn forget(&self, id: u64) {
-        if let Some(replies) = self.replies.lock().as_mut() {
-            replies.remove(&id);
-        }
-    }
-
-    /// Marks the stream as ended and fails all waiting requests.
-    fn end(&self, cause: &str) {
-        let cause: Arc<str> = Arc::from(cause);
-        for reply in self.replies.lock().take().into_iter().flatten() {
-            // The caller may just have cancelled the call.
-            let _ = reply.1.send(Err(cause.clone()));
-        }
-    }
-}
-
-/// Returns the stream of outgoing messages. Each poll batches the requests queued so far.
-fn outgoing_batches(
-    requests: mpsc::Receiver<QueuedRequest>,
-    waiting: Arc<PendingReplies>,
-) -> impl Stream<Item = BatchCommandsRequest> + Send + 'static {
-    unfold((requests, waiting), |(mut requests, waiting)| async move {
-        loop {
-            let mut queued = Vec::new();
-            if requests.recv_many(&mut queued, BATCH_REQUESTS_MAX).await == 0 {
-                return None;
-            }
-            let message = waiting.take(queued);
-            if !message.requests.is_empty() {
-                return Some((message, (requests, waiting)));
-            }
-        }
-    })
 }
 
 /// Delivers responses until the stream ends.
 async fn read_responses(
-    mut answers: Streaming<BatchCommandsResponse>,
-    waiting: Arc<PendingReplies>,
+    mut messages: Streaming<Bytes>,
+    mut guard: EndGuard,
     owner: Weak<BatchStream>,
     last_received: LastReceived,
 ) {
-    let cause = loop {
-        match answers.message().await {
-            Ok(Some(message)) => {
-                last_received.touch();
-                if message.is_closing
-                    && let Some(owner) = owner.upgrade()
-                {
-                    owner.close();
-                }
-                waiting.deliver(message);
-            }
+    let (mut responses, mut callers) = (Responses::default(), Vec::new());
+    guard.cause = loop {
+        let message = match messages.message().await {
+            Ok(Some(message)) => message,
             Ok(None) => break "the store ended the stream".to_owned(),
             Err(status) => match std::error::Error::source(&status) {
                 Some(source) => break root_cause(source),
                 None => break format!("{:?}: {}", status.code(), status.message()),
             },
+        };
+        last_received.touch();
+        if let Err(error) = responses.merge(message) {
+            break error.to_string();
         }
+        if std::mem::take(&mut responses.is_closing)
+            && let Some(owner) = owner.upgrade()
+        {
+            owner.close();
+        }
+        let (mut calls, answers) = (
+            guard.calls.lock(),
+            responses.ids.drain(..).zip(responses.calls.drain(..)),
+        );
+        callers.extend(answers.filter_map(|(id, response)| calls.on_response(id, response)));
+        drop(calls);
+        callers.drain(..).for_each(Waker::wake);
     };
-    waiting.end(&cause);
 }

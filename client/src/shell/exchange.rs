@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tinykv_proto::TOO_MANY_CONNECTIONS;
-use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Recipient;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};
@@ -75,12 +75,13 @@ pub(super) async fn exchange(
     let cluster = driver.placement.cluster_id();
     if pool.is_none()
         && let Some(stream) = connection.stream(cluster)
-        && messages.may_share(&stream)
-        && let Some(asked) = messages.take_command()
+        && let Some(command) = messages.as_command(&stream)
     {
-        let called = stream.call(asked, give_up).await;
+        let called = stream
+            .call(|id, buffer| command.encode(id, buffer), give_up)
+            .await;
         let answer = on_stream_result(connections, &connection, called, began)?;
-        return messages.on_command_answered(answer);
+        return command.on_response(answer);
     }
     let via = Transport::Channel(connection.store_channel(cluster).clone());
     let sent = messages.send(via, latest.saturating_sub(clock.now()));
@@ -151,9 +152,9 @@ async fn connect(
 fn on_stream_result(
     connections: &Connections,
     connection: &Connection,
-    called: Result<Answer, StreamError>,
+    called: Result<Bytes, StreamError>,
     began: Duration,
-) -> Result<Answer, Failure> {
+) -> Result<Bytes, Failure> {
     match called {
         Ok(answer) => Ok(answer),
         // The request was not sent, so it may be retried at the same store.

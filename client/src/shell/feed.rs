@@ -11,8 +11,6 @@ use parking_lot::Mutex;
 use tinykv_proto::feed::read_feed_request::Read;
 use tinykv_proto::feed::{Ending, Family, ReadFeedRequest, ReadFeedResponse, ending};
 use tinykv_proto::kvrpcpb;
-use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
-use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tonic::{Code, Status};
 
 use super::messages::{Messages, Transport, send_unary};
@@ -125,14 +123,6 @@ impl Messages for FeedMessages {
             follow.wait_ms = 0;
         }
         Ok(())
-    }
-
-    fn take_command(&mut self) -> Option<Asked> {
-        None
-    }
-
-    fn on_command_answered(&mut self, _answer: Answer) -> Result<(), Failure> {
-        unreachable!("a read of a feed is never sent as a command")
     }
 
     fn send<'a>(

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tinykv_proto::kvrpcpb;
-use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
-use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
+use prost::Message;
+use tinykv_proto::{batch, kvrpcpb};
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::retry::{Failure, Target};
 use crate::route_fallback::InProcess;
 use crate::simulation::Host;
-use crate::wire::verdict;
+use crate::wire::check_response;
 
 /// The transport of a unary call.
 pub(super) enum Transport<'a> {
@@ -63,16 +63,10 @@ pub(super) trait Messages: Send {
         0
     }
 
-    /// Returns whether the request may be sent on this stream.
-    fn may_share(&self, _stream: &OpenStream) -> bool {
-        true
+    /// Returns the prepared request as a command, if it may be sent on this stream.
+    fn as_command(&mut self, _stream: &OpenStream) -> Option<&mut dyn Command> {
+        None
     }
-
-    /// Takes the prepared request as a command for a batch stream, if it can be sent as one.
-    fn take_command(&mut self) -> Option<Asked>;
-
-    /// Keeps the response to that command, or returns why the attempt failed.
-    fn on_command_answered(&mut self, answer: Answer) -> Result<(), Failure>;
 
     /// Sends the prepared request as a unary call and keeps its response. The inner error is a
     /// failure that the response reports.
@@ -90,18 +84,28 @@ pub(super) trait Messages: Send {
     ) -> BoxFuture<'a, Result<(), Failure>>;
 }
 
+/// A prepared request for a batch stream.
+pub(super) trait Command: Send {
+    /// Appends the request to an encoded batch.
+    fn encode(&mut self, id: u64, buffer: &mut Vec<u8>);
+
+    /// Keeps its response, or returns why the attempt failed.
+    fn on_response(&mut self, response: Bytes) -> Result<(), Failure>;
+}
+
 /// The messages of a call with requests of type `R`.
 pub(super) struct MessagesOf<'a, R: Rpc> {
     make: MakeRequest<'a, R>,
     /// Set from [`Messages::prepare`] until it is sent.
     request: Option<R>,
-    /// Set once an attempt has succeeded.
-    response: Option<R::Response>,
+    request_bytes: usize,
+    /// The last response. It is boxed, because the room for a region error makes it large.
+    response: Option<Box<R::Response>>,
     /// See [`Messages::overtime`].
     overtime: Option<Duration>,
     /// See [`Messages::read_from`].
     pub(super) read_from: ReadFrom,
-    /// See [`Messages::may_share`].
+    /// Returns whether the request may be sent on a stream.
     pub(super) may_share: fn(&OpenStream) -> bool,
 }
 
@@ -110,6 +114,7 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
         MessagesOf {
             make,
             request: None,
+            request_bytes: 0,
             response: None,
             overtime,
             read_from: ReadFrom::Leader,
@@ -119,12 +124,11 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
 
     /// Returns the response of a call that has succeeded.
     pub(super) fn into_response(self) -> R::Response {
-        self.response.expect("a successful attempt has a response")
+        *self.response.expect("a successful attempt has a response")
     }
 
     fn store_response(&mut self, response: R::Response) -> Result<(), Failure> {
-        self.response = Some(verdict::<R>(response)?);
-        Ok(())
+        check_response::<R>(self.response.insert(Box::new(response)))
     }
 }
 
@@ -140,37 +144,18 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error> {
         let request = self.request.insert((self.make)(target)?);
         request.set_context(context);
+        self.request_bytes = request.encoded_len();
         Ok(())
     }
 
     fn upload_bytes(&self) -> usize {
         // A request that waits on purpose could fill the window of the one that it waits for.
-        let counted = self.request.as_ref().filter(|_| self.overtime.is_some());
-        counted.map_or(0, R::encoded_len)
+        self.overtime.map_or(0, |_| self.request_bytes)
     }
 
-    fn may_share(&self, stream: &OpenStream) -> bool {
-        (self.may_share)(stream)
-    }
-
-    fn take_command(&mut self) -> Option<Asked> {
-        let fits = |request: &mut R| request.encoded_len() <= REQUEST_BYTES_MAX;
-        match self.request.take_if(fits)?.into_command() {
-            Ok(asked) => Some(asked),
-            Err(unsuited) => {
-                self.request = Some(unsuited);
-                None
-            }
-        }
-    }
-
-    fn on_command_answered(&mut self, answer: Answer) -> Result<(), Failure> {
-        match R::from_command(answer) {
-            Some(response) => self.store_response(response),
-            None => Err(Failure::Lost {
-                cause: "the answer is to another kind of request".to_owned(),
-            }),
-        }
+    fn as_command(&mut self, stream: &OpenStream) -> Option<&mut dyn Command> {
+        let fits = R::KIND.is_some() && self.request_bytes <= REQUEST_BYTES_MAX;
+        (fits && (self.may_share)(stream)).then_some(self)
     }
 
     fn send<'a>(
@@ -188,14 +173,43 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         host: &'a dyn Host,
         target: &'a Target,
     ) -> BoxFuture<'a, Result<(), Failure>> {
-        if let Some(command) = self.take_command() {
-            return simulate_command(self, host.send(target, command));
-        }
         let request = self.request.take().expect("it is prepared first");
-        let sent = host.send_unary(target, Box::new(request));
-        Box::pin(sent.map(|it| {
-            self.store_response(*it?.downcast().expect("the type of its request's response"))
-        }))
+        Box::pin(async move {
+            let response = match request.into_command() {
+                Ok(command) => R::from_command(host.send(target, command).await?),
+                Err(request) => host
+                    .send_unary(target, Box::new(request))
+                    .await?
+                    .downcast()
+                    .ok()
+                    .map(|it| *it),
+            };
+            self.store_response(response.expect("the type of its request's response"))
+        })
+    }
+}
+
+impl<R: Rpc> Command for MessagesOf<'_, R> {
+    fn encode(&mut self, id: u64, buffer: &mut Vec<u8>) {
+        let (request, kind) = self
+            .request
+            .as_ref()
+            .zip(R::KIND)
+            .expect("it is a prepared command");
+        batch::begin_call(buffer, id, kind, self.request_bytes);
+        request.encode_raw(buffer);
+        self.request = None;
+    }
+
+    fn on_response(&mut self, response: Bytes) -> Result<(), Failure> {
+        let lost = |cause: &dyn ToString| Failure::Lost {
+            cause: cause.to_string(),
+        };
+        let encoded = R::KIND.and_then(|kind| batch::unwrap_call(response, kind));
+        let encoded = encoded.ok_or_else(|| lost(&"the answer is to another kind of request"))?;
+        let response = self.response.insert(Box::default());
+        response.merge(encoded).map_err(|error| lost(&error))?;
+        check_response::<R>(response)
     }
 }
 
@@ -217,11 +231,4 @@ pub(super) fn send_unary<R: Rpc>(
         }
         Transport::InProcess(InProcess::Direct(store)) => R::direct(store, request),
     }
-}
-
-fn simulate_command<'a>(
-    messages: &'a mut dyn Messages,
-    sent: BoxFuture<'a, Result<Answer, Failure>>,
-) -> BoxFuture<'a, Result<(), Failure>> {
-    Box::pin(sent.map(|answer| messages.on_command_answered(answer?)))
 }

@@ -33,6 +33,9 @@ pub(crate) type CallFuture<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>
 
 /// A request that can be sent.
 pub(crate) trait Rpc: Ask {
+    /// The request's [kind](tinykv_proto::batch) on a batch stream, if it can be sent on one.
+    const KIND: Option<u32> = None;
+
     /// Makes a call with all its attempts.
     ///
     /// The implementations are not generic and box their future, so a call is compiled in this
@@ -73,7 +76,7 @@ pub(crate) trait Rpc: Ask {
     where
         Self: Sized;
 
-    /// Converts the request into a batch stream command, or returns it unchanged if it has no such
+    /// Converts the request into a command for the simulator, or returns it unchanged if it has no such
     /// form.
     fn into_command(self) -> Result<Asked, Self>
     where
@@ -82,7 +85,7 @@ pub(crate) trait Rpc: Ask {
         Err(self)
     }
 
-    /// Extracts the response from a batch stream result, if it has the matching type.
+    /// Extracts the response from the result of that command, if it has the matching type.
     fn from_command(_answer: Answer) -> Option<Self::Response> {
         None
     }
@@ -123,7 +126,7 @@ macro_rules! rpc {
     // Waits and fetches are long. The short calls go through `Driver::call_units`.
     (@may_share raw_units) => { false };
     (@may_share $method:ident) => { true };
-    ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
+    ($request:ty, $client:ident.$method:ident $(, command: $command:ident = $kind:literal)?) => {
         impl Rpc for $request {
             fn drive<'a>(
                 driver: &'a Driver,
@@ -168,6 +171,8 @@ macro_rules! rpc {
             }
 
             $(
+                const KIND: Option<u32> = Some($kind);
+
                 fn into_command(self) -> Result<Asked, Self> {
                     Ok(Asked::$command(self))
                 }
@@ -183,15 +188,15 @@ macro_rules! rpc {
     };
 }
 
-rpc!(kvrpcpb::RawGetRequest, TikvClient.raw_get, command: RawGet);
-rpc!(kvrpcpb::RawBatchGetRequest, TikvClient.raw_batch_get, command: RawBatchGet);
-rpc!(kvrpcpb::RawScanRequest, TikvClient.raw_scan, command: RawScan);
+rpc!(kvrpcpb::RawGetRequest, TikvClient.raw_get, command: RawGet = 13);
+rpc!(kvrpcpb::RawBatchGetRequest, TikvClient.raw_batch_get, command: RawBatchGet = 14);
+rpc!(kvrpcpb::RawScanRequest, TikvClient.raw_scan, command: RawScan = 19);
 rpc!(store::RawCountRequest, StoreClient.raw_count);
-rpc!(kvrpcpb::RawPutRequest, TikvClient.raw_put, command: RawPut);
-rpc!(kvrpcpb::RawBatchPutRequest, TikvClient.raw_batch_put, command: RawBatchPut);
-rpc!(kvrpcpb::RawDeleteRequest, TikvClient.raw_delete, command: RawDelete);
-rpc!(kvrpcpb::RawBatchDeleteRequest, TikvClient.raw_batch_delete, command: RawBatchDelete);
-rpc!(kvrpcpb::RawDeleteRangeRequest, TikvClient.raw_delete_range, command: RawDeleteRange);
+rpc!(kvrpcpb::RawPutRequest, TikvClient.raw_put, command: RawPut = 15);
+rpc!(kvrpcpb::RawBatchPutRequest, TikvClient.raw_batch_put, command: RawBatchPut = 16);
+rpc!(kvrpcpb::RawDeleteRequest, TikvClient.raw_delete, command: RawDelete = 17);
+rpc!(kvrpcpb::RawBatchDeleteRequest, TikvClient.raw_batch_delete, command: RawBatchDelete = 18);
+rpc!(kvrpcpb::RawDeleteRangeRequest, TikvClient.raw_delete_range, command: RawDeleteRange = 20);
 rpc!(kvrpcpb::RawCasRequest, TikvClient.raw_compare_and_swap);
 rpc!(kvrpcpb::RawChecksumRequest, TikvClient.raw_checksum);
 rpc!(store::RawGetExpiryRequest, StoreClient.raw_get_expiry);
@@ -203,19 +208,19 @@ rpc!(store::RawExpireRequest, StoreClient.raw_expire);
 rpc!(store::RawTransactRequest, StoreClient.raw_transact);
 rpc!(store::RawWriteRequest, StoreClient.raw_write);
 rpc!(store::RawLockingRequest, StoreClient.raw_locking);
-rpc!(store::RawUnitsRequest, StoreClient.raw_units, command: RawUnits);
+rpc!(store::RawUnitsRequest, StoreClient.raw_units, command: RawUnits = 2000);
 rpc!(feed::ReadFeedRequest, StoreClient.read_feed);
-rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get);
-rpc!(kvrpcpb::BatchGetRequest, TikvClient.kv_batch_get, command: BatchGet);
-rpc!(kvrpcpb::ScanRequest, TikvClient.kv_scan, command: Scan);
-rpc!(kvrpcpb::PrewriteRequest, TikvClient.kv_prewrite, command: Prewrite);
-rpc!(kvrpcpb::CommitRequest, TikvClient.kv_commit, command: Commit);
-rpc!(kvrpcpb::BatchRollbackRequest, TikvClient.kv_batch_rollback, command: BatchRollback);
-rpc!(kvrpcpb::TxnHeartBeatRequest, TikvClient.kv_txn_heart_beat, command: TxnHeartBeat);
-rpc!(kvrpcpb::CheckTxnStatusRequest, TikvClient.kv_check_txn_status, command: CheckTxnStatus);
-rpc!(kvrpcpb::CheckSecondaryLocksRequest, TikvClient.kv_check_secondary_locks, command: CheckSecondaryLocks);
-rpc!(kvrpcpb::PessimisticLockRequest, TikvClient.kv_pessimistic_lock, command: PessimisticLock);
-rpc!(kvrpcpb::PessimisticRollbackRequest, TikvClient.kv_pessimistic_rollback, command: PessimisticRollback);
-rpc!(kvrpcpb::ScanLockRequest, TikvClient.kv_scan_lock, command: ScanLock);
-rpc!(kvrpcpb::DeleteRangeRequest, TikvClient.kv_delete_range, command: DeleteRange);
-rpc!(kvrpcpb::ResolveLockRequest, TikvClient.kv_resolve_lock, command: ResolveLock);
+rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get = 1);
+rpc!(kvrpcpb::BatchGetRequest, TikvClient.kv_batch_get, command: BatchGet = 7);
+rpc!(kvrpcpb::ScanRequest, TikvClient.kv_scan, command: Scan = 2);
+rpc!(kvrpcpb::PrewriteRequest, TikvClient.kv_prewrite, command: Prewrite = 3);
+rpc!(kvrpcpb::CommitRequest, TikvClient.kv_commit, command: Commit = 4);
+rpc!(kvrpcpb::BatchRollbackRequest, TikvClient.kv_batch_rollback, command: BatchRollback = 8);
+rpc!(kvrpcpb::TxnHeartBeatRequest, TikvClient.kv_txn_heart_beat, command: TxnHeartBeat = 26);
+rpc!(kvrpcpb::CheckTxnStatusRequest, TikvClient.kv_check_txn_status, command: CheckTxnStatus = 25);
+rpc!(kvrpcpb::CheckSecondaryLocksRequest, TikvClient.kv_check_secondary_locks, command: CheckSecondaryLocks = 33);
+rpc!(kvrpcpb::PessimisticLockRequest, TikvClient.kv_pessimistic_lock, command: PessimisticLock = 23);
+rpc!(kvrpcpb::PessimisticRollbackRequest, TikvClient.kv_pessimistic_rollback, command: PessimisticRollback = 24);
+rpc!(kvrpcpb::ScanLockRequest, TikvClient.kv_scan_lock, command: ScanLock = 9);
+rpc!(kvrpcpb::DeleteRangeRequest, TikvClient.kv_delete_range, command: DeleteRange = 12);
+rpc!(kvrpcpb::ResolveLockRequest, TikvClient.kv_resolve_lock, command: ResolveLock = 10);

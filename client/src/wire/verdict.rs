@@ -11,13 +11,19 @@ use crate::retry::Failure;
 /// definite rejection (K1). The string decides only if the region error has no recognized kind. A
 /// conflict with the stored value also takes precedence over the string.
 pub fn verdict<A: Ask>(mut response: A::Response) -> Result<A::Response, Failure> {
-    let refusal = A::refusal(&response);
-    let failure = A::region_error(&mut response).map(convert::failure);
-    if let (None, Some(conflict)) = (&failure, A::conflict(&response)) {
+    check_response::<A>(&mut response)?;
+    Ok(response)
+}
+
+/// Like [`verdict`], without moving the response.
+pub(crate) fn check_response<A: Ask>(response: &mut A::Response) -> Result<(), Failure> {
+    let refusal = A::refusal(response);
+    let failure = A::region_error(response).map(convert::failure);
+    if let (None, Some(conflict)) = (&failure, A::conflict(response)) {
         return Err(Failure::Conflict(conflict));
     }
     match (failure, refusal) {
-        (None, None) => Ok(response),
+        (None, None) => Ok(()),
         (None | Some(Failure::NotNow { .. }), Some(message)) => Err(Failure::Refused { message }),
         (Some(failure), _) => Err(failure),
     }
