@@ -255,16 +255,18 @@ impl RawClient {
     async fn call<R: Rpc>(
         &self,
         key: &Bytes,
-        request: impl FnMut(&Target) -> R + Send,
-    ) -> Result<(R::Response, Arc<Route>), Error> {
-        self.driver
-            .call_from(
-                self.read_from,
-                Point::At(key.clone()),
-                self.deadline(),
-                request,
-            )
-            .await
+        mut request: impl FnMut(&Target) -> R + Send,
+    ) -> Result<(Box<R::Response>, Arc<Route>), Error> {
+        let mut request = |target: &Target| Ok(request(target));
+        R::drive(
+            &self.driver,
+            R::ACCESS,
+            self.read_from,
+            Point::At(key.clone()),
+            self.deadline(),
+            &mut request,
+        )
+        .await
     }
 
     /// Makes the next call of a visit.

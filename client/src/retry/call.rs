@@ -207,6 +207,11 @@ impl Call {
         self.deadline
     }
 
+    /// Returns the start of the call, unless its deadline was extended.
+    pub(crate) fn started_at(&self) -> Duration {
+        self.deadline - self.limit
+    }
+
     pub(crate) fn access(&self) -> Access {
         self.access
     }

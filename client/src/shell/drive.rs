@@ -8,6 +8,7 @@
 mod nearest;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::KeyView;
 use tinykv_proto::pdpb::{ErrorType, GetRegionRequest, RequestHeader};
-use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW};
+use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW, kvrpcpb};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
 use tracing::field::{Empty, display};
@@ -177,7 +178,9 @@ impl Driver {
         mut request: impl FnMut(&Target) -> R + Send,
     ) -> Result<(R::Response, Arc<Route>), Error> {
         let mut request = |target: &Target| Ok(request(target));
-        R::drive(self, R::ACCESS, from, point, deadline, &mut request).await
+        let (response, route) =
+            R::drive(self, R::ACCESS, from, point, deadline, &mut request).await?;
+        Ok((*response, route))
     }
 
     /// Like `call`, but overrides the request type's default `Access`. An error from `request` ends
@@ -189,7 +192,7 @@ impl Driver {
         deadline: Duration,
         mut request: impl FnMut(&Target) -> Result<R, Error> + Send,
     ) -> Result<(R::Response, Arc<Route>), Error> {
-        R::drive(
+        let (response, route) = R::drive(
             self,
             access,
             ReadFrom::Leader,
@@ -197,7 +200,8 @@ impl Driver {
             deadline,
             &mut request,
         )
-        .await
+        .await?;
+        Ok((*response, route))
     }
 
     /// Makes the call `name` inside its span, and returns the route on which it was served.
@@ -218,14 +222,15 @@ impl Driver {
             outcome = Empty
         );
         let mut last = LastAttempt::default();
-        let call = match (access, messages.read_from().staleness_max()) {
+        let mut call = match (access, messages.read_from().staleness_max()) {
             (Access::Read, Some(bound)) => {
                 Box::pin(self.new_nearest_read(point, bound, deadline)).await?
             }
             _ => self.new_call(access, point, deadline),
         };
-        let attempts = self.run_attempts(call, id, messages, &mut last);
-        let called = attempts.instrument(span.clone()).await;
+        let called = pin!(self.run_attempts(&mut call, id, messages, &mut last))
+            .instrument(span.clone())
+            .await;
         let outcome = match &called {
             Ok(_) => "ok",
             Err(Error::DefinitelyNot { .. }) => "definitely_not",
@@ -243,35 +248,36 @@ impl Driver {
     /// Makes attempts until one succeeds or the call fails.
     async fn run_attempts(
         &self,
-        mut call: Call,
+        call: &mut Call,
         id: u64,
         messages: &mut dyn Messages,
         last: &mut LastAttempt,
     ) -> Result<Arc<Route>, Error> {
         call.set_request_id(id);
+        let mut now = call.started_at();
         loop {
-            let mut target = self.next_attempt(&mut call).await?;
+            let mut target = match self.cached_target(call, now) {
+                Some(target) => target,
+                None => Box::pin(self.next_attempt(call)).await?,
+            };
             let wait = messages.wait_max(&target);
             let waiting_since = (!wait.is_zero()).then(|| self.now());
             target.timeout += wait;
-            let mut context = wire::context(&target, self.placement.cluster_id());
-            context.task_id = id;
-            if self.host.is_none() && messages.overtime().is_some() {
-                context.max_execution_duration_ms = call.time_for_attempt().as_millis() as u64;
-            }
-            messages.prepare(&target, context)?;
+            messages.prepare(&target, self.context(call, id, &target, messages))?;
             *last = LastAttempt {
                 number: last.number + 1,
                 region: target.route.region,
                 store: target.peer.store,
             };
             let answer = match &self.host {
-                None => exchange(self, &call, &target, messages).await,
+                None => exchange(self, call, &target, messages).await,
                 Some(host) => messages.simulate(host.as_ref(), &target).await,
             };
             match answer {
                 Ok(()) => {
-                    call.on_success(&mut self.routes.lock());
+                    if target.route.leader != Some(target.peer.id) {
+                        call.on_success(&mut self.routes.lock());
+                    }
                     return Ok(target.route);
                 }
                 Err(failure) => {
@@ -284,10 +290,34 @@ impl Driver {
                             .lock()
                             .on_silence(target.peer.store, self.now());
                     }
-                    call.on_failure(&mut self.routes.lock(), &failure, self.now());
+                    now = self.now();
+                    call.on_failure(&mut self.routes.lock(), &failure, now);
                 }
             }
         }
+    }
+
+    /// Starts the next attempt if it needs no look-up and no wait.
+    fn cached_target(&self, call: &mut Call, now: Duration) -> Option<Target> {
+        match call.next(&self.routes.lock(), now) {
+            Step::Send(target) => Some(target),
+            _ => None,
+        }
+    }
+
+    fn context(
+        &self,
+        call: &Call,
+        id: u64,
+        target: &Target,
+        messages: &dyn Messages,
+    ) -> kvrpcpb::Context {
+        let mut context = wire::context(target, self.placement.cluster_id());
+        context.task_id = id;
+        if self.host.is_none() && messages.overtime().is_some() {
+            context.max_execution_duration_ms = call.time_for_attempt().as_millis() as u64;
+        }
+        context
     }
 
     /// Looks up the first region, and meanwhile the cluster's host names.

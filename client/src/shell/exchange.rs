@@ -26,7 +26,7 @@ pub(super) async fn exchange(
     messages: &mut dyn Messages,
 ) -> Result<(), Failure> {
     let (connections, own, clock) = (&driver.connections, driver.own.as_ref(), driver.clock);
-    let began = clock.now();
+    let began = call.deadline() - call.time_for_attempt();
     let deadline = began + target.timeout;
     let overtime = messages
         .overtime()

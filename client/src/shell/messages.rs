@@ -123,8 +123,8 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
     }
 
     /// Returns the response of a call that has succeeded.
-    pub(super) fn into_response(self) -> R::Response {
-        *self.response.expect("a successful attempt has a response")
+    pub(super) fn into_response(self) -> Box<R::Response> {
+        self.response.expect("a successful attempt has a response")
     }
 
     fn store_response(&mut self, response: R::Response) -> Result<(), Failure> {

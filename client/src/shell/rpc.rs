@@ -29,7 +29,7 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 2 << 30;
 pub(crate) type MakeRequest<'a, R> = &'a mut (dyn FnMut(&Target) -> Result<R, Error> + Send);
 
 /// A call in progress. It resolves to the response and the route on which it was served.
-pub(crate) type CallFuture<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
+pub(crate) type CallFuture<'a, T> = BoxFuture<'a, Result<(Box<T>, Arc<Route>), Error>>;
 
 /// A request that can be sent.
 pub(crate) trait Rpc: Ask {
@@ -110,7 +110,7 @@ impl Driver {
         };
         self.call_traced("raw_units", access, point, deadline, &mut messages)
             .await?;
-        Ok(messages.into_response())
+        Ok(*messages.into_response())
     }
 }
 
@@ -224,3 +224,39 @@ rpc!(kvrpcpb::PessimisticRollbackRequest, TikvClient.kv_pessimistic_rollback, co
 rpc!(kvrpcpb::ScanLockRequest, TikvClient.kv_scan_lock, command: ScanLock = 9);
 rpc!(kvrpcpb::DeleteRangeRequest, TikvClient.kv_delete_range, command: DeleteRange = 12);
 rpc!(kvrpcpb::ResolveLockRequest, TikvClient.kv_resolve_lock, command: ResolveLock = 10);
+
+#[cfg(test)]
+mod tests {
+    use tinykv_keys::KeyView;
+
+    use super::*;
+    use crate::{Credentials, Options, RawClient};
+
+    /// A future is copied when it is created, and many callers' futures must share the processor's cache.
+    #[test]
+    fn the_futures_of_a_call_stay_small() {
+        let driver = Driver::new(&[], KeyView::Raw, None, Credentials::default());
+        let (mut request, point) = (
+            |_: &Target| Ok(kvrpcpb::RawPutRequest::default()),
+            Point::At("key".into()),
+        );
+        let boxed = Rpc::drive(
+            &driver,
+            Access::Write,
+            ReadFrom::Leader,
+            point,
+            Duration::ZERO,
+            &mut request,
+        );
+        let client = RawClient::new(&[], Options::default());
+        let sizes = [
+            size_of_val(&*boxed),
+            size_of_val(&client.get("key")),
+            size_of_val(&client.put("key", "value")),
+        ];
+        assert!(
+            sizes[0] <= 2_560 && sizes[1].max(sizes[2]) <= 256,
+            "{sizes:?}"
+        );
+    }
+}
