@@ -28,7 +28,6 @@ use prost::Message;
 use tinykv_process::server::yield_stream;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::Response;
-use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
 use tokio::time::{Instant, sleep_until};
 use tonic::{Status, Streaming};
@@ -53,7 +52,7 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 /// client processes one group while the store produces the next. With a single group, the two would
 /// take turns.
 const RESPONSE_GROUPS: usize = 4;
-const GROUP_CALLS_MIN: usize = 16;
+const GROUP_CALLS_MIN: usize = 32;
 
 /// Time for which a stopping store reads the stream of a client that does not close it, such as TiKV's.
 const CLOSING_TIME_MAX: Duration = Duration::from_secs(1);
@@ -92,7 +91,7 @@ pub(crate) struct Batch {
 struct RunningCall {
     id: u64,
     cost: usize,
-    answer: BoxFuture<'static, Option<Answer>>,
+    answer: BoxFuture<'static, Box<Response>>,
 }
 
 impl Future for RunningCall {
@@ -106,11 +105,11 @@ impl Future for RunningCall {
     }
 }
 
-/// A completed call.
+/// A completed call. Its response is boxed, because it has about a kilobyte and is moved several times.
 struct CompletedCall {
     id: u64,
     cost: usize,
-    answer: Option<Answer>,
+    answer: Box<Response>,
 }
 
 impl Batch {
@@ -227,7 +226,7 @@ impl Batch {
             let answer = match asked {
                 Some(asked) if is_long_scan(&asked) => self.spawn(asked),
                 Some(asked) => self.next_call().execute(asked),
-                None => std::future::ready(None).boxed(),
+                None => std::future::ready(Box::default()).boxed(),
             };
             self.running.push(RunningCall { id, cost, answer });
         }
@@ -243,11 +242,11 @@ impl Batch {
 
     /// Executes a call in a task of its own, which ends with the returned future. The stream is not polled
     /// while its client reads nothing, and must not keep a slot from other clients meanwhile.
-    fn spawn(&self, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
+    fn spawn(&self, asked: Asked) -> BoxFuture<'static, Box<Response>> {
         let shared = &self.services.calls().shared;
         let pool = shared.admission.pool().clone();
-        let charge = move |answer: Option<Answer>| {
-            let bytes = answer.as_ref().map_or(0, Answer::encoded_len);
+        let charge = move |answer: Box<Response>| {
+            let bytes = answer.encoded_len();
             (answer, pool.charge(bytes))
         };
         let (task, answer) = self.next_call().execute(asked).map(charge).remote_handle();
@@ -267,9 +266,8 @@ impl Batch {
         let mut next = Some(first);
         while let Some(done) = next {
             self.cost -= done.cost;
-            let response = Response { cmd: done.answer };
-            bytes += response.encoded_len();
-            group.responses.push(response);
+            bytes += done.answer.encoded_len();
+            group.responses.push(*done.answer);
             group.request_ids.push(done.id);
             if group.responses.len() >= calls_max || bytes >= GROUP_BYTES_MAX {
                 self.is_group_full = true;

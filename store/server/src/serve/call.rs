@@ -89,9 +89,12 @@ pub(crate) async fn serve<C: Call>(
 ///
 /// # Errors
 /// Returns a status for a failure that the response cannot carry, such as unreadable data.
-pub(crate) async fn answer<C: Call>(service: &C::Service, call: C) -> Result<C::Response, Status> {
+pub(crate) fn answer<C: Call>(
+    service: &C::Service,
+    call: C,
+) -> impl Future<Output = Result<C::Response, Status>> {
     let deadline = service.calls().deadline(timeout(call.context()));
-    respond(service, call, deadline).await
+    respond(service, call, deadline)
 }
 
 /// Returns the timeout of a call that has no gRPC metadata.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, ready};
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
+use tinykv_proto::tikvpb::batch_commands_response::Response;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
 use tonic::{Code, Status};
@@ -26,8 +27,8 @@ pub(super) struct StreamCall {
 }
 
 impl StreamCall {
-    /// Executes one call and returns a response of the same type, or `None` if there is no call.
-    pub(super) fn execute(self, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
+    /// Executes one call and returns a response of the same type.
+    pub(super) fn execute(self, asked: Asked) -> BoxFuture<'static, Box<Response>> {
         match asked {
             Asked::Get(request) => self.respond_on_stream(request, Answer::Get),
             Asked::Scan(request) => self.respond_on_stream(request, Answer::Scan),
@@ -72,12 +73,15 @@ impl StreamCall {
                     tokio::time::sleep(delay).await;
                 }
                 let test_id = request.test_id;
-                Some(Answer::Empty(pb::BatchCommandsEmptyResponse {
+                boxed(Answer::Empty(pb::BatchCommandsEmptyResponse {
                     test_id,
                     serves_units: true,
                 }))
             }),
-            other => ready(unsupported_response(&other)).boxed(),
+            other => ready(Box::new(Response {
+                cmd: unsupported_response(&other),
+            }))
+            .boxed(),
         }
     }
 
@@ -88,8 +92,8 @@ impl StreamCall {
     fn respond_on_stream<C: Call + Send + 'static>(
         self,
         call: C,
-        wrap: fn(C::Response) -> Answer,
-    ) -> BoxFuture<'static, Option<Answer>>
+        wrap: impl FnOnce(C::Response) -> Answer + Send + 'static,
+    ) -> BoxFuture<'static, Box<Response>>
     where
         Services: AsRef<C::Service>,
     {
@@ -101,7 +105,7 @@ impl StreamCall {
             } else {
                 self.services.answer(call).await
             };
-            Some(wrap(
+            boxed(wrap(
                 response.unwrap_or_else(|status| error_fields(&status).into()),
             ))
         })
@@ -119,6 +123,10 @@ impl StreamCall {
             wait.is_overload(shared.platform.now())
         }
     }
+}
+
+fn boxed(answer: Answer) -> Box<Response> {
+    Box::new(Response { cmd: Some(answer) })
 }
 
 fn error_fields(status: &Status) -> ErrorFields {
