@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::backoff::{Backoff, Random};
-use super::failure::{Failure, LookupFailure};
+use super::failure::{Failure, LookupFailure, failure_reason, undetermined_reason};
 use super::table::{self, Decision, Invalidation};
 use crate::attempts::{AttemptLog, Tried};
-use crate::error::{Doubt, Error, Reason};
+use crate::error::{Error, Reason};
 use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreId};
 
 /// Maximum duration of one lookup. Placement delays lookups for just under two seconds during an
@@ -574,38 +574,5 @@ impl RouteVersion {
             epoch: route.epoch,
             leader: route.leader,
         }
-    }
-}
-
-/// Converts an attempt's failure into the reason reported to the caller.
-fn failure_reason(failure: &Failure) -> Reason {
-    match failure.clone() {
-        Failure::NotLeader { .. } => Reason::NoLeader,
-        Failure::EpochNotMatch { .. } | Failure::Misrouted { .. } => Reason::RegionNotFound {
-            what: failure.to_string(),
-        },
-        Failure::Busy { reason, .. } => Reason::Busy { reason },
-        Failure::DiskFull { reason } => Reason::DiskFull { reason },
-        Failure::Refused { message } => Reason::Refused { message },
-        Failure::Conflict(conflict) => Reason::Conflict(conflict),
-        Failure::NotNow { what } | Failure::Undetermined { message: what } => {
-            Reason::NotNow { what }
-        }
-        Failure::NotSent { cause } | Failure::Lost { cause } => Reason::StoreUnreachable { cause },
-        Failure::TimedOut { .. } => Reason::StoreUnreachable {
-            cause: failure.to_string(),
-        },
-    }
-}
-
-/// Converts an attempt's failure into the reason a write is undetermined.
-fn undetermined_reason(failure: &Failure, timeout: Duration) -> Doubt {
-    match failure.clone() {
-        Failure::Lost { cause } => Doubt::ConnectionLost { cause },
-        Failure::TimedOut { .. } => Doubt::Deadline { after: timeout },
-        Failure::Undetermined { message } => Doubt::Told { message },
-        _ => Doubt::Told {
-            message: failure.to_string(),
-        },
     }
 }

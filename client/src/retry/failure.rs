@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::attempts::Millis;
-use crate::error::{Conflict, Reason};
+use crate::error::{Conflict, Doubt, Reason};
 use crate::routing::{Peer, Route};
 
 /// The reason an attempt at a store failed.
@@ -199,5 +199,38 @@ impl fmt::Display for LookupFailure {
             LookupFailure::NoLeader { message } => write!(f, "placement has no leader: {message}"),
             LookupFailure::Unknown { message } => write!(f, "placement answered: {message}"),
         }
+    }
+}
+
+/// Converts an attempt's failure into the reason reported to the caller.
+pub(super) fn failure_reason(failure: &Failure) -> Reason {
+    match failure.clone() {
+        Failure::NotLeader { .. } => Reason::NoLeader,
+        Failure::EpochNotMatch { .. } | Failure::Misrouted { .. } => Reason::RegionNotFound {
+            what: failure.to_string(),
+        },
+        Failure::Busy { reason, .. } => Reason::Busy { reason },
+        Failure::DiskFull { reason } => Reason::DiskFull { reason },
+        Failure::Refused { message } => Reason::Refused { message },
+        Failure::Conflict(conflict) => Reason::Conflict(conflict),
+        Failure::NotNow { what } | Failure::Undetermined { message: what } => {
+            Reason::NotNow { what }
+        }
+        Failure::NotSent { cause } | Failure::Lost { cause } => Reason::StoreUnreachable { cause },
+        Failure::TimedOut { .. } => Reason::StoreUnreachable {
+            cause: failure.to_string(),
+        },
+    }
+}
+
+/// Converts an attempt's failure into the reason a write is undetermined.
+pub(super) fn undetermined_reason(failure: &Failure, timeout: Duration) -> Doubt {
+    match failure.clone() {
+        Failure::Lost { cause } => Doubt::ConnectionLost { cause },
+        Failure::TimedOut { .. } => Doubt::Deadline { after: timeout },
+        Failure::Undetermined { message } => Doubt::Told { message },
+        _ => Doubt::Told {
+            message: failure.to_string(),
+        },
     }
 }
