@@ -481,7 +481,9 @@ impl Driver {
                         return Err(Error::unsent(reason));
                     }
                     let located = located.map(|it| {
-                        call.set_outage(it.outage);
+                        if it.is_from_placement {
+                            call.set_outage(it.outage);
+                        }
                         it.route
                     });
                     call.on_located(&mut self.routes.lock(), located, self.now());

@@ -20,6 +20,8 @@ pub(super) struct Located {
     pub(super) route: Route,
     /// Placement's explanation, if the region has no majority.
     pub(super) outage: Option<String>,
+    /// Whether placement answered. A route from elsewhere says nothing about an outage.
+    pub(super) is_from_placement: bool,
 }
 
 impl From<Route> for Located {
@@ -27,6 +29,7 @@ impl From<Route> for Located {
         Located {
             route,
             outage: None,
+            is_from_placement: false,
         }
     }
 }
@@ -102,7 +105,11 @@ fn to_route(key_view: KeyView, answer: pdpb::GetRegionResponse) -> Result<Locate
     let route = region.and_then(|region| wire::route(region, leader.as_ref()));
     let outage = Some(answer.outage).filter(|it| !it.is_empty());
     route
-        .map(|route| Located { route, outage })
+        .map(|route| Located {
+            route,
+            outage,
+            is_from_placement: true,
+        })
         .ok_or_else(|| LookupFailure::Unknown {
             message: "it has no region for the key".to_owned(),
         })

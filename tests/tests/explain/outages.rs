@@ -78,6 +78,12 @@ async fn all_reports_agree_in_each_outage_of_stores() {
         } else {
             cluster.json("put key value");
         }
+        if health == "degraded" {
+            // The region's leader is lost in the first outage, and survives the second.
+            let leader = cluster.address(Node::Store(usize::from(signal == libc::SIGSTOP)));
+            let line = format!("region transfer-leader key --to {leader} --wait");
+            println!("{}", printed(&cluster, &line).await);
+        }
         if health == "unavailable" && stores != [0] {
             let answer = Connection::open(&cluster.resp()[0])
                 .and_then(|mut it| it.call(&["GET", "key"]))
