@@ -145,7 +145,7 @@ async fn hand_overs(client: &RawClient) -> Outcome<()> {
         };
         let (second, ()) = tokio::try_join!(acquire(), release)?;
         let after_release = free_at.elapsed();
-        // A record that nobody renews stands for a dead holder.
+        // The record is never renewed, which simulates a dead holder.
         let record = client.get(lock_key(number)).await?.ok_or("no record")?;
         second.release().await?;
         let free_at = Instant::now() + ROUND_TIME;
