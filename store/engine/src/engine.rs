@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tinykv_env::{DirLock, Env};
 use tinykv_lsm::{AppliedChange, Ingest, Lsm, OriginId, Sequence, WriteBatch};
-use tinykv_raft::{EntryId, GroupId, LogIndex};
+use tinykv_raft::{Entry, EntryId, Fetch, GroupId, LogIndex};
 use tinykv_sync::Mutex;
-use tinykv_wal::WalReader;
+use tinykv_wal::{ReadError, Spill, WalReader};
 
 use crate::open::open;
 use crate::{EngineError, EngineOptions, Job, Recovery};
@@ -27,6 +27,7 @@ struct Shared {
     dir: PathBuf,
     lsm: Lsm,
     log: WalReader,
+    spill: Spill,
     /// The applied indexes that a pending flush must reach. The flush was requested for groups that
     /// pin the log, and no other is requested until it completes.
     flush_awaited: Mutex<Vec<(GroupId, u64)>>,
@@ -65,6 +66,29 @@ impl Engine {
     /// Returns a reader for the entries in the log.
     pub fn log_reader(&self) -> WalReader {
         self.shared.log.clone()
+    }
+
+    /// Returns the copies of entries that peers still lack. [`Engine::maintain`] requests them.
+    pub fn spill(&self) -> &Spill {
+        &self.shared.spill
+    }
+
+    /// Reads entries from the log, or from the spill if the log was truncated. Returns no entries if
+    /// neither has the first one.
+    pub fn fetch(&self, group: GroupId, fetch: &Fetch) -> Result<Vec<Entry>, ReadError> {
+        let Fetch {
+            from,
+            upto,
+            bytes_max,
+            ..
+        } = *fetch;
+        match self.shared.log.entries(group, from, upto, bytes_max) {
+            Err(ReadError::Truncated { .. }) => Ok(self
+                .spill()
+                .entries(group, from, upto, bytes_max)
+                .unwrap_or_default()),
+            other => other,
+        }
     }
 
     /// Returns the engine's directory.
@@ -158,12 +182,19 @@ impl Engine {
         Some(Job::new(self.clone(), job))
     }
 
-    pub(crate) fn new(dir: &Path, lock: Box<dyn DirLock>, lsm: Lsm, log: WalReader) -> Engine {
+    pub(crate) fn new(
+        dir: &Path,
+        lock: Box<dyn DirLock>,
+        lsm: Lsm,
+        log: WalReader,
+        spill: Spill,
+    ) -> Engine {
         Engine {
             shared: Arc::new(Shared {
                 dir: dir.to_owned(),
                 lsm,
                 log,
+                spill,
                 flush_awaited: Mutex::default(),
                 kept_logs: Mutex::default(),
                 _lock: lock,

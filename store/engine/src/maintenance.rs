@@ -11,7 +11,7 @@ use crate::{Engine, EngineError};
 pub struct Maintenance {
     /// Groups whose logs were truncated because they pinned the oldest segment of a log above its
     /// target size. Their replicas should be notified, since a follower that is further behind
-    /// needs a snapshot.
+    /// needs a snapshot. Groups whose entries were [spilled](Engine::spill) are left out.
     pub truncated: Vec<(GroupId, EntryId)>,
     /// The number of segments freed.
     pub recycled: u32,
@@ -50,13 +50,24 @@ impl Engine {
                 continue;
             }
             let flushed = self.flushed(group);
-            let index = flushed.min(wanted);
+            let mut index = flushed.min(wanted);
+            // The log waits for the copies only while it has room.
+            let spilled = self
+                .spill()
+                .request(group, index)
+                .filter(|it| *it >= index || log.has_room_to_spare());
+            match spilled {
+                Some(spilled) => index = spilled.min(flushed),
+                None => self.spill().retain(group, None),
+            }
             let known = reader.truncated(group).zip(reader.term(group, index));
             match known {
                 Some((truncated, term)) if index > truncated.index => {
                     let upto = EntryId { term, index };
                     batch.push(Record::Truncated { group, upto });
-                    maintenance.truncated.push((group, upto));
+                    if spilled.is_none() {
+                        maintenance.truncated.push((group, upto));
+                    }
                 }
                 _ => {}
             }

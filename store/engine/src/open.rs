@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tinykv_env::{Env, create_dir_durably};
 use tinykv_lsm::Lsm;
 use tinykv_raft::{GroupId, LogIndex};
-use tinykv_wal::{Damage, RecoveredGroup, Wal};
+use tinykv_wal::{Damage, RecoveredGroup, Spill, Wal};
 
 use crate::{Engine, EngineError, EngineOptions};
 
@@ -73,7 +73,8 @@ pub(crate) fn open(
         return Err(missing_dir_error(lsm_dir, "the log contains groups"));
     }
     let lsm = Lsm::open(env, &lsm_dir, options.lsm)?;
-    let engine = Engine::new(dir, lock, lsm, writer.reader());
+    let spill = Spill::open(writer.reader(), dir.join("spill"))?;
+    let engine = Engine::new(dir, lock, lsm, writer.reader(), spill);
 
     let mut damaged = recovered.damaged;
     let with_tree = |(group, log): (GroupId, RecoveredGroup)| {

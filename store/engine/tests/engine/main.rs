@@ -15,6 +15,7 @@ mod limits;
 mod page;
 mod paths;
 mod shared_fsync;
+mod spill;
 mod standalone;
 mod stress;
 
