@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
@@ -45,6 +45,8 @@ pub(crate) struct BlockCache {
     pub(crate) files: OpenFiles,
     /// The numbers of the tables in which a read has met damage since they were last examined.
     pub(crate) suspects: Mutex<BTreeSet<u64>>,
+    /// Whether damage was ever confirmed. Until then, no search for damaged tables is needed.
+    was_damaged: AtomicBool,
 }
 
 /// Counters of filter effectiveness, across all tables.
@@ -111,6 +113,7 @@ impl BlockCache {
             filters: FilterCounters::default(),
             files: OpenFiles::new(FILES_MAX),
             suspects: Mutex::default(),
+            was_damaged: AtomicBool::new(false),
         }
     }
 
@@ -135,6 +138,14 @@ impl BlockCache {
 
     pub(crate) fn insert(&self, key: CacheKey, value: CacheEntry) {
         self.cache.insert(key, value);
+    }
+
+    pub(crate) fn on_damage(&self) {
+        self.was_damaged.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn was_damaged(&self) -> bool {
+        self.was_damaged.load(Ordering::Acquire)
     }
 
     pub(crate) fn resize(&self, bytes_max: u64) {

@@ -83,6 +83,9 @@ impl Lsm {
     pub fn examine(&self) -> Result<Vec<DamagedTable>, LsmError> {
         let context = &self.inner.context;
         let mut suspects = context.cache.suspects.lock().clone();
+        if suspects.is_empty() && !context.cache.was_damaged() {
+            return Ok(Vec::new());
+        }
         let version = self.inner.state().version.clone();
         let mut damaged = Vec::new();
         for (_, file) in version.files() {
@@ -130,6 +133,9 @@ impl Lsm {
                 table.check_partition(partition, &mut findings)?;
             }
         }
+        if findings.error.is_some() {
+            self.inner.context.cache.on_damage();
+        }
         file.damage.set(findings, self.inner.context.env.now());
         self.inner.context.changes.note();
         Ok(())
@@ -160,11 +166,7 @@ impl Snapshot {
         let gaps = || table.damage.gaps.iter();
         in_bounds(&table.file.meta().range, lower, upper)
             && gaps().any(|gap| in_bounds(&gap.keys, lower, upper))
-            && self
-                .state
-                .version
-                .files()
-                .any(|(_, it)| Arc::ptr_eq(it, &table.file))
+            && self.state.version.locate(table.file.meta()).is_some()
             && gaps().any(self.gap_filter(&table.file, lower, upper))
     }
 
@@ -181,12 +183,14 @@ impl Snapshot {
         lower: &[u8],
         upper: &[u8],
     ) -> impl Fn(&Gap) -> bool {
-        let files = self.state.version.files().map(|(_, file)| file);
+        let files = self
+            .state
+            .version
+            .files_in(lower, upper)
+            .map(|(_, file)| file);
         // Leaving out the deletes of an unreadable table can only make more gaps count.
         let parts: Vec<_> = files
-            .filter(|it| {
-                it.meta().range_tombstones > 0 && in_bounds(&it.meta().range, lower, upper)
-            })
+            .filter(|it| it.meta().range_tombstones > 0)
             .filter_map(|it| Some(Arc::clone(it.table().ok()?.tombstones())))
             .chain(self.state.memtables().map(|it| it.fragments()))
             .collect();

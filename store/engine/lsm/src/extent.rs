@@ -69,7 +69,7 @@ pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {
 /// See [`Lsm::approximate_contents`](crate::Lsm::approximate_contents).
 pub(crate) fn approximate_contents(version: &Version, start: &[u8], end: &[u8]) -> Contents {
     let mut contents = Contents::default();
-    for (_, file) in version.files() {
+    for (_, file) in version.files_in(start, end) {
         let bytes = size_inside(file, start, end);
         let (size, entries) = (file.meta().size.max(1), file.meta().entries);
         let share = u128::from(entries) * u128::from(bytes) / u128::from(size);
@@ -86,9 +86,10 @@ fn is_outside(range: &KeyRange, start: &[u8], end: &[u8]) -> bool {
 /// See [`Lsm::approximate_middle`](crate::Lsm::approximate_middle).
 pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<Bytes> {
     let mut cuts = SplitCandidates::new(start, end);
-    let files = state.version.files().map(|(_, file)| file);
-    let files: Vec<&Arc<TableFile>> = files
-        .filter(|file| !is_outside(&file.meta().range, start, end))
+    let files: Vec<&Arc<TableFile>> = state
+        .version
+        .files_in(start, end)
+        .map(|(_, file)| file)
         .collect();
     let mut in_memory: Vec<&Arc<Memtable>> = state.memtables().collect();
     let in_tables: u64 = files.iter().map(|file| file.meta().size).sum();

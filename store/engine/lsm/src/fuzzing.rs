@@ -114,7 +114,7 @@ fn check_levels(state: &ManifestState) {
     let tables: Vec<(usize, Arc<TableFile>)> = tables
         .map(|(level, meta)| (*level, TableFile::new(meta.clone(), context)))
         .collect();
-    let Ok(version) = Version::from_files(Vec::new(), &tables) else {
+    let Ok(version) = Version::from_files(0, &tables) else {
         return;
     };
     for (level, tables) in version.levels().filter(|(level, _)| *level > 0) {

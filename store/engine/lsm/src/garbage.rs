@@ -8,6 +8,7 @@
 //! Samples are drawn from the files and kept in memory. They only choose work, and never decide what
 //! is dropped.
 
+mod ledger;
 mod overlaps;
 mod samples;
 mod survey;
@@ -62,11 +63,16 @@ pub struct DueSpan {
 impl Tolerance {
     /// Creates the rule for a disk on which compactions may write `room` bytes.
     pub(crate) fn new(version: &Version, options: &LsmOptions, room: u64) -> Tolerance {
-        let stored: u64 = version.files().map(|(_, it)| it.meta().size).sum();
+        let stored = version.bytes();
         let spare = room.saturating_sub(options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES));
         Tolerance {
             share_max: (spare as f64 / stored.max(1) as f64).max(SHARE_MIN),
         }
+    }
+
+    /// Returns the lowest share of garbage at which any table is rewritten.
+    pub(crate) fn share_min(self) -> f64 {
+        SHARE_OF_OLD.min(self.share_max)
     }
 
     /// Returns whether rewrites come before other compactions.
@@ -88,12 +94,7 @@ impl Tolerance {
 impl Lsm {
     /// Returns the approximate bytes of tables that hold no live data. Performs no I/O.
     pub fn garbage_bytes(&self) -> u64 {
-        let state = self.inner.state();
-        state
-            .version
-            .files()
-            .map(|(_, it)| it.bytes_in(&State::DEAD))
-            .sum()
+        self.inner.survey.ledger.dead_bytes()
     }
 
     /// Like [`Lsm::approximate_contents`], but without the known garbage. `end` must not be empty.
@@ -135,11 +136,8 @@ impl Lsm {
     pub fn due_garbage(&self) -> Vec<DueGarbage> {
         let (state, options) = (self.inner.state(), self.options());
         let tolerance = Tolerance::new(&state.version, options, self.spare_bytes());
-        let files = state
-            .version
-            .files()
-            .filter(|(_, it)| it.samples.share(&[State::Due]) > 0.0);
-        let mut due = Vec::from_iter(files.map(|(_, file)| DueGarbage {
+        let files = self.inner.survey.ledger.with_due_entries();
+        let mut due = Vec::from_iter(files.iter().map(|file| DueGarbage {
             spans: file.samples.due_spans(&file.meta().range),
             is_worth_removing:
                 tolerance.is_exceeded(file, &[State::Due, State::Deleted, State::Garbage]),

@@ -250,14 +250,26 @@ fn pick_any(
     let before = inner.revisit_before.load(Ordering::Relaxed);
     let is_old = |file: &TableFile| file.meta().number < before;
     let tolerance = Tolerance::new(version, options, room);
+    let candidates = inner.survey.ledger.with_garbage(tolerance.share_min());
+    let sweep = sweep.filter(|it| it.is_pending(version));
+    let has_old = version
+        .summaries()
+        .iter()
+        .filter_map(|it| it.oldest)
+        .any(|it| it < before);
     let pick = |room| {
-        let garbage = || compaction::pick_garbage(version, tolerance, busy, room);
+        let garbage = || compaction::pick_garbage(version, &candidates, tolerance, busy, room);
         let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
                       is_rewritten: &dyn Fn(&TableFile) -> bool| {
             compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)
         };
         let is_abandoned = |file: &TableFile| file.damage.abandoned_gaps().is_some();
-        wanted(&is_abandoned, &is_abandoned)
+        inner
+            .context
+            .cache
+            .was_damaged()
+            .then(|| wanted(&is_abandoned, &is_abandoned))
+            .flatten()
             .or_else(|| tolerance.is_urgent().then(garbage)?)
             .or_else(|| compaction::pick(version, options, busy, room, pending_from))
             .or_else(|| {
@@ -267,7 +279,7 @@ fn pick_any(
                 })
             })
             .or_else(garbage)
-            .or_else(|| wanted(&is_old, &is_old))
+            .or_else(|| has_old.then(|| wanted(&is_old, &is_old))?)
     };
     let choice = pick(room);
     inner

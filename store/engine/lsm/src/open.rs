@@ -15,6 +15,7 @@ use crate::batch::OriginId;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::codec::Malformed;
+use crate::flushed::Flushed;
 use crate::garbage::Survey;
 use crate::job::Jobs;
 use crate::memtable::Memtable;
@@ -105,7 +106,7 @@ pub(crate) fn open(
         writer: Mutex::new(Writer::new(last_sequence, applied.clone())),
         written: Condvar::new(),
         manifest: Mutex::new(manifest),
-        flushed: ArcSwap::from_pointee(applied),
+        flushed: Mutex::new(Flushed::new(applied)),
         next_file: AtomicU64::new(number + 1),
         revisit_before: AtomicU64::new(0),
         jobs: Mutex::new(Jobs::default()),
@@ -186,7 +187,7 @@ fn build_version(
         .values()
         .map(|(level, meta)| (*level, TableFile::new(meta.clone(), context)))
         .collect();
-    Version::from_files(vec![Vec::new(); options.levels], &files).map_err(|Malformed(reason)| {
+    Version::from_files(options.levels, &files).map_err(|Malformed(reason)| {
         let path = context.dir.join(manifest_name(manifest.unwrap_or(0)));
         LsmError::corruption(&path, 0, reason)
     })

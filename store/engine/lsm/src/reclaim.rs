@@ -12,9 +12,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::LsmError;
 use crate::compaction::Reservation;
 use crate::extent;
-use crate::garbage::State;
 use crate::job::RangeClaim;
 use crate::memtable::{DeleteTimer, Memtable};
 use crate::range::KeyRange;
@@ -22,7 +22,6 @@ use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::table_path;
-use crate::{LsmError, LsmOptions};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
 /// flush.
@@ -57,18 +56,20 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     let mut jobs = inner.jobs.lock();
     let version = inner.state().version.clone();
     let busy = jobs.reservations();
-    let covered: BTreeSet<u64> = version
-        .files()
+    let covered: BTreeSet<u64> = tombstones
+        .iter()
+        .flat_map(|it| version.files_in(&it.start, &it.end))
         .map(|(_, file)| file.meta())
         .filter(|meta| tombstones.covers_all(&meta.range, meta.largest_sequence))
         .map(|meta| meta.number)
         .filter(|number| !busy.iter().any(|b| b.files.contains(number)))
         .collect();
-    let stays = version.apply(&covered, &[]);
+
     let mut kept = tombstones.clone();
-    kept.retain(|f| {
-        let range = KeyRange::half_open(f.start.clone(), f.end.clone());
-        (0..stays.level_count()).any(|level| stays.overlaps(level, &range))
+    kept.retain(|it| {
+        version
+            .files_in(&it.start, &it.end)
+            .any(|(_, file)| !covered.contains(&file.meta().number))
     });
     let removed = covered.iter().copied().collect();
     // Claim only the tables, not their key range, so that compactions of other tables can continue.
@@ -125,21 +126,17 @@ pub(crate) fn rotate_if_due(inner: &Inner) {
         since: inner.context.env.now(),
         is_flush_declined: true,
     });
-    if is_worth_flushing(&state, &inner.options) {
+    if is_worth_flushing(&state, inner) {
         inner.rotate();
     }
 }
 
 /// Returns whether flushing the active memtable frees enough space to justify the compaction that
 /// may follow.
-fn is_worth_flushing(state: &SuperVersion, options: &LsmOptions) -> bool {
-    let (mut bytes, mut entries, mut sampled) = (0, 0, 0);
-    for (_, file) in state.version.files() {
-        bytes += file.meta().size;
-        entries += file.meta().entries;
-        sampled += file.bytes_in(&[State::Deleted]);
-    }
-    let enough = (options.memtable_bytes_max / MEMTABLE_DIVISOR).min(bytes / TREE_DIVISOR);
+fn is_worth_flushing(state: &SuperVersion, inner: &Inner) -> bool {
+    let (bytes, sampled) = (state.version.bytes(), inner.survey.ledger.deleted_bytes());
+    let entries: u64 = state.version.summaries().iter().map(|it| it.entries).sum();
+    let enough = (inner.options.memtable_bytes_max / MEMTABLE_DIVISOR).min(bytes / TREE_DIVISOR);
     if sampled > enough {
         return true;
     }

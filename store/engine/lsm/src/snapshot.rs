@@ -19,9 +19,12 @@ use crate::salvage::Losses;
 use crate::sweep::Sweeps;
 use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
-use crate::version::{TableFile, Version};
+use crate::version::{Level, TableFile, Version, positions_in};
 
 pub use lookup::Cached;
+
+/// Selects the tables whose keys an iterator reads.
+type TableFilter<'a> = dyn Fn(&TableFile) -> Result<bool, LsmError> + 'a;
 
 /// All memtables and tables that a read consults.
 #[derive(Debug)]
@@ -97,10 +100,13 @@ impl Snapshot {
         let mut upper = prefix.to_vec();
         upper.resize(prefix.len() + suffix_bytes, 0xff);
         upper.push(0);
-        let iter = self.iter_where(prefix, &upper, ReadPolicy::Read, None, |file| {
-            let table = file.table()?;
-            Ok(table.may_contain_versions(prefix, suffix_bytes))
-        })?;
+        let iter = self.iter_where(
+            prefix,
+            &upper,
+            ReadPolicy::Read,
+            None,
+            Some(&|file| Ok(file.table()?.may_contain_versions(prefix, suffix_bytes))),
+        )?;
         Ok(iter.with_key_len(prefix.len() + suffix_bytes))
     }
 
@@ -111,7 +117,7 @@ impl Snapshot {
     /// Fails if a table with range tombstones cannot be read. This call reads those tables
     /// immediately.
     pub fn iter(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, ReadPolicy::Read, None, |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::Read, None, None)
     }
 
     /// Like [`Snapshot::iter`], but adds no blocks to the cache. Use it for background scans, whose
@@ -120,7 +126,7 @@ impl Snapshot {
     /// # Errors
     /// Same as [`Snapshot::iter`].
     pub fn iter_once(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, ReadPolicy::ReadOnce, None, |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::ReadOnce, None, None)
     }
 
     /// Returns a forward-only iterator over `lower..upper` of a damaged tree. It records unreadable
@@ -129,7 +135,16 @@ impl Snapshot {
     /// # Errors
     /// Fails only for reasons unrelated to the contents of a table.
     pub fn salvage(&self, lower: &[u8], upper: &[u8], losses: &Losses) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, ReadPolicy::Read, Some(losses), |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::Read, Some(losses), None)
+    }
+
+    fn merge_tombstones(&self, parts: &[Arc<Fragments>], lower: &[u8], upper: &[u8]) -> Fragments {
+        let upper = (!upper.is_empty()).then_some(upper);
+        let parts = parts
+            .iter()
+            .filter(|it| !it.is_empty())
+            .map(|it| it.clip(Some(lower), upper));
+        Fragments::merge(&Vec::from_iter(parts), self.sequence)
     }
 
     /// Returns an iterator that skips the keys of tables for which `wanted` is false.
@@ -139,7 +154,7 @@ impl Snapshot {
         upper: &[u8],
         fetch: ReadPolicy,
         losses: Option<&Losses>,
-        wanted: impl Fn(&TableFile) -> Result<bool, LsmError>,
+        wanted: Option<&TableFilter<'_>>,
     ) -> Result<Iter, LsmError> {
         let mut sources = Vec::new();
         let mut skipped = SkippedGaps::default();
@@ -155,9 +170,36 @@ impl Snapshot {
             sources.extend(tables.map(|it| it.source(fetch)));
             tombstones.push(memtable.fragments());
         }
-        for (level, files) in self.state.version.levels() {
+        for (
+            level,
+            Level {
+                files, deleting, ..
+            },
+        ) in self.state.version.summaries().iter().enumerate()
+        {
+            let Some(first) = files.first() else { continue };
+            let positions = if level == 0 {
+                0..files.len()
+            } else {
+                positions_in(files, lower, upper)
+            };
+            // An ordinary scan visits only the tables that it reaches, however far its bounds are apart.
+            if level > 0 && wanted.is_none() && losses.is_none() && !first.is_tree_damaged() {
+                for file in deleting[positions_in(deleting, lower, upper)]
+                    .iter()
+                    .filter(|it| it.meta().range_tombstones > 0)
+                {
+                    tombstones.push(file.table()?.tombstones().clone());
+                }
+                sources.push(Source::Level(LevelIter::over(
+                    Arc::clone(files),
+                    positions,
+                    fetch,
+                )));
+                continue;
+            }
             let mut inside: Vec<Arc<TableFile>> = Vec::new();
-            for file in files {
+            for file in &files[positions] {
                 if !in_bounds(&file.meta().range, lower, upper) {
                     continue;
                 }
@@ -178,7 +220,7 @@ impl Snapshot {
                         },
                     }
                 }
-                if wanted(file)? {
+                if wanted.map_or(Ok(true), |it| it(file))? {
                     inside.push(file.clone());
                 }
             }
@@ -189,13 +231,7 @@ impl Snapshot {
             }
         }
         skipped.apply_to(&mut sources);
-        let upper_bound = (!upper.is_empty()).then_some(upper);
-        let parts: Vec<Fragments> = tombstones
-            .iter()
-            .filter(|part| !part.is_empty())
-            .map(|part| part.clip(Some(lower), upper_bound))
-            .collect();
-        let merged = Fragments::merge(&parts, self.sequence);
+        let merged = self.merge_tombstones(&tombstones, lower, upper);
         Ok(
             Iter::new(self.clone(), Merge::new(sources), merged, lower, upper)
                 .salvaging(losses.cloned()),

@@ -1,13 +1,12 @@
 //! Statistics of a tree.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::compaction;
 use crate::job::JobReport;
 use crate::tree::Inner;
-use crate::version::TableFile;
+use crate::version::Level;
 
 /// Statistics of a tree, as shown on the status page. Counters start at zero when the tree is
 /// opened.
@@ -97,13 +96,13 @@ fn ratio(part: u64, whole: u64) -> f64 {
 /// Collects the current statistics.
 pub(crate) fn gather(inner: &Inner) -> Statistics {
     let state = inner.state();
-    let level = |files: &[Arc<TableFile>]| LevelStatistics {
-        files: files.len(),
-        bytes: files.iter().map(|f| f.meta().size).sum(),
-        entries: files.iter().map(|f| f.meta().entries).sum(),
+    let level = |it: &Level| LevelStatistics {
+        files: it.files.len(),
+        bytes: it.bytes,
+        entries: it.entries,
     };
     let cache = &inner.context.cache;
-    let levels = state.version.levels().map(|(_, files)| level(files));
+    let levels = state.version.summaries().iter().map(level);
     let mut statistics = Statistics {
         levels: levels.collect(),
         memtable_bytes: state.active.bytes(),

@@ -6,7 +6,6 @@
 //! sweep never costs much more than the reads that it saves. A sweep flushes the memtable and moves
 //! all older data in the range to the last level.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tinykv_sync::Mutex;
 use crate::changes::Changes;
 use crate::range::KeyRange;
 use crate::tree::Inner;
-use crate::version::{TableFile, Version};
+use crate::version::{Level, TableFile, Version};
 
 /// Number of dead entries that an iterator skips between reports.
 const REPORT_INTERVAL_ENTRIES: u64 = 256;
@@ -138,6 +137,21 @@ impl Sweeps {
 }
 
 impl Sweep {
+    /// Returns whether any table must still be moved or rewritten.
+    pub(crate) fn is_pending(&self, version: &Version) -> bool {
+        let last = version.level_count() - 1;
+        let sorted = (1..last).flat_map(|level| version.overlapping(level, &self.range));
+        version
+            .level(0)
+            .iter()
+            .chain(sorted)
+            .any(|it| self.must_move(it))
+            || version
+                .overlapping(last, &self.range)
+                .iter()
+                .any(|it| self.must_rewrite(it))
+    }
+
     /// Returns whether a table above the last level must be moved down.
     pub(crate) fn must_move(&self, file: &TableFile) -> bool {
         file.meta().smallest_sequence <= self.sequence && file.meta().range.overlaps(&self.range)
@@ -181,9 +195,16 @@ pub(crate) fn begin_if_due(inner: &Inner) {
 /// merged into, plus the lower tables that overlap the range.
 fn cost(version: &Version, range: &KeyRange) -> u64 {
     let base = (1..version.level_count()).find(|level| !version.level(*level).is_empty());
-    let is_read = |(level, file): &(usize, &Arc<TableFile>)| {
-        *level == 0 || Some(*level) == base || file.meta().range.overlaps(range)
+    let entries = |(level, all): (usize, &Level)| {
+        if level == 0 || Some(level) == base {
+            all.entries
+        } else {
+            version
+                .overlapping(level, range)
+                .iter()
+                .map(|it| it.meta().entries)
+                .sum()
+        }
     };
-    let read = version.files().filter(is_read);
-    read.map(|(_, file)| file.meta().entries).sum()
+    version.summaries().iter().enumerate().map(entries).sum()
 }

@@ -26,6 +26,7 @@ use tinykv_sync::{ArcSwap, Condvar, Mutex};
 use crate::batch::{OriginId, WriteBatch};
 use crate::changes::Changes;
 use crate::extent::Contents;
+use crate::flushed::{FlushCursor, Flushed};
 use crate::garbage::Survey;
 use crate::job::{self, Job, Jobs};
 use crate::key::Sequence;
@@ -62,8 +63,8 @@ pub(crate) struct Inner {
     /// Notified whenever a write ends, or new writes may begin again.
     pub(crate) written: Condvar,
     pub(crate) manifest: Mutex<Manifest>,
-    /// The durable applied indexes.
-    pub(crate) flushed: ArcSwap<BTreeMap<OriginId, u64>>,
+    /// The durable applied indexes. A leaf lock.
+    pub(crate) flushed: Mutex<Flushed>,
     pub(crate) next_file: AtomicU64,
     /// Tables with lower file numbers are due for another pass through the compaction filter.
     pub(crate) revisit_before: AtomicU64,
@@ -158,13 +159,17 @@ impl Lsm {
 
     /// Returns the durable applied indexes, which would survive a crash.
     pub fn flushed(&self) -> BTreeMap<OriginId, u64> {
-        BTreeMap::clone(&self.inner.flushed.load())
+        self.flushed_since(&mut FlushCursor::default())
+    }
+
+    /// Returns the durable applied indexes that were set after `cursor`, and advances it.
+    pub fn flushed_since(&self, cursor: &mut FlushCursor) -> BTreeMap<OriginId, u64> {
+        self.inner.flushed.lock().since(cursor)
     }
 
     /// Returns the durable applied index of an origin, or 0 if the origin is unknown.
     pub fn flushed_of(&self, origin: OriginId) -> u64 {
-        let flushed = self.inner.flushed.load();
-        flushed.get(&origin).copied().unwrap_or(0)
+        self.inner.flushed.lock().get(origin)
     }
 
     /// Seals the active memtable for the next planned flush. Returns `false` if it is empty.
@@ -453,6 +458,7 @@ impl Inner {
         let mut manifest = self.manifest.lock();
         self.check_not_failed()?;
         edit.next_file = self.next_file.load(Ordering::Relaxed);
+        let gone = self.tables_dropped_by(&edit, manifest.state());
         let appended = manifest
             .repair()
             .and_then(|()| self.roll_if_large(&mut manifest))
@@ -460,25 +466,26 @@ impl Inner {
         self.record_if_fatal(appended)?;
         // Publish the indexes before removing the memtables, because callers waiting for a flush
         // treat the removal as its completion.
-        self.flushed
-            .store(Arc::new(manifest.state().applied.clone()));
+        let mut indexes = self.flushed.lock();
+        for (origin, change) in edit.applied {
+            indexes.apply(origin, change);
+        }
+        drop(indexes);
         let removed: BTreeSet<u64> = edit.removed.iter().copied().collect();
-        let moved: BTreeSet<u64> = added.iter().map(|(_, f)| f.meta().number).collect();
+        let version = Arc::new(self.state().version.apply(&removed, &added));
+        for file in gone {
+            file.mark_obsolete();
+            self.survey.ledger.record(&file);
+        }
         {
             let _structure = self.super_version_lock.lock();
             let old = self.state();
-            for (_, file) in old.version.files() {
-                let number = file.meta().number;
-                if removed.contains(&number) && !moved.contains(&number) {
-                    file.mark_obsolete();
-                }
-            }
             let is_flushed = |m: &Arc<Memtable>| flushed.iter().any(|f| Arc::ptr_eq(f, m));
             let immutables = old.immutables.iter().filter(|m| !is_flushed(m));
             self.state.store(Arc::new(SuperVersion {
                 active: old.active.clone(),
                 immutables: immutables.cloned().collect(),
-                version: Arc::new(old.version.apply(&removed, &added)),
+                version,
                 floor: old.floor.max(floor.unwrap_or(0)),
                 sweeps: Arc::clone(&old.sweeps),
             }));
@@ -491,9 +498,27 @@ impl Inner {
         Ok(())
     }
 
+    /// Returns the tables that an edit removes without moving them to another level.
+    fn tables_dropped_by(
+        &self,
+        edit: &VersionEdit,
+        durable: &ManifestState,
+    ) -> Vec<Arc<TableFile>> {
+        let state = self.state();
+        let moved: BTreeSet<u64> = edit.added.iter().map(|(_, it)| it.number).collect();
+        let numbers = edit.removed.iter().filter(|it| !moved.contains(it));
+        numbers
+            .filter_map(|it| {
+                Some(Arc::clone(
+                    state.version.locate(&durable.files.get(it)?.1)?.1,
+                ))
+            })
+            .collect()
+    }
+
     /// Starts a new MANIFEST if the current one has reached its size limit.
     fn roll_if_large(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
-        if manifest.size() < self.options.manifest_bytes_max {
+        if manifest.size() < self.options.manifest_bytes_max || !manifest.is_mostly_edits() {
             return Ok(());
         }
         self.roll(manifest)

@@ -3,12 +3,15 @@
 //! Only checksums are verified, so no data block is uncompressed. [`Lsm::examine`] returns the
 //! damaged tables.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use tinykv_sync::atomic::Ordering;
 
 use crate::damage::reopen;
 use crate::snapshot::in_bounds;
 use crate::table::Findings;
-use crate::version::recover;
+use crate::version::{TableFile, recover};
 use crate::{Lsm, LsmError};
 
 /// The position of a pass over the tables, in the order of their numbers. It stays valid across
@@ -39,12 +42,13 @@ impl Lsm {
     /// # Errors
     /// Fails if a read fails for another reason than damage. The cursor is then unchanged.
     pub fn verify_next(&self, cursor: &mut VerificationCursor) -> Result<Option<u64>, LsmError> {
-        let version = self.inner.state().version.clone();
-        let files = version.files().map(|(_, file)| (file.meta().number, file));
-        let left = files.filter(|(number, _)| (cursor.table..cursor.end).contains(number));
-        let Some((number, file)) = left.min_by_key(|(number, _)| *number) else {
+        let Some(file) = &self
+            .first_file(cursor.table)
+            .filter(|it| it.meta().number < cursor.end)
+        else {
             return Ok(None);
         };
+        let number = file.meta().number;
         let partition = if number == cursor.table {
             cursor.partition
         } else {
@@ -70,6 +74,16 @@ impl Lsm {
         Ok(Some(findings.bytes))
     }
 
+    /// Returns the file with the lowest number from `from` on.
+    fn first_file(&self, from: u64) -> Option<Arc<TableFile>> {
+        let manifest = self.inner.manifest.lock();
+        let (state, first) = (
+            self.inner.state(),
+            manifest.state().files.range(from..).next(),
+        );
+        first.and_then(|(_, (_, meta))| Some(Arc::clone(state.version.locate(meta)?.1)))
+    }
+
     /// Verifies all blocks that may hold keys of the ranges `lower..upper`.
     ///
     /// # Errors
@@ -81,10 +95,10 @@ impl Lsm {
                 .any(|(lower, upper)| in_bounds(keys, lower, upper))
         };
         let version = self.inner.state().version.clone();
-        for (_, file) in version
-            .files()
-            .filter(|(_, it)| is_wanted(&it.meta().range))
-        {
+        let files = ranges
+            .iter()
+            .flat_map(|(lower, upper)| version.files_in(lower, upper));
+        for file in BTreeMap::from_iter(files.map(|(_, it)| (it.meta().number, it))).into_values() {
             let mut findings = Findings::default();
             if let Some(table) = reopen(file, &mut findings)? {
                 for partition in 0..table.partition_count() {

@@ -7,29 +7,31 @@
 
 mod edit;
 mod file;
+mod level;
 mod manifest;
 
 pub(crate) use edit::VersionEdit;
 pub(crate) use file::{
     FileContext, FileMeta, ObsoleteFiles, TableFile, any_has_data_in, table_path,
 };
+pub(crate) use level::{Level, positions_in};
 pub(crate) use manifest::CURRENT_TMP;
 pub(crate) use manifest::{
     Manifest, ManifestState, RecoveredManifest, is_manifest_name, manifest_name, recover,
     write_fresh,
 };
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use crate::codec::Malformed;
 use crate::range::KeyRange;
+use crate::snapshot::in_bounds;
 
 /// An immutable set of tables, arranged in levels.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Version {
-    levels: Vec<Vec<Arc<TableFile>>>,
+    levels: Vec<Level>,
     /// The bytes waiting for compaction, cached on first use because every write needs them.
     pub(crate) debt_bytes: OnceLock<u64>,
 }
@@ -41,11 +43,11 @@ impl Version {
 
     /// Returns the tables of a level, or an empty slice if the level does not exist.
     pub(crate) fn level(&self, level: usize) -> &[Arc<TableFile>] {
-        self.levels.get(level).map_or(&[], Vec::as_slice)
+        self.levels.get(level).map_or(&[], |it| &it.files)
     }
 
     pub(crate) fn levels(&self) -> impl Iterator<Item = (usize, &[Arc<TableFile>])> {
-        self.levels.iter().map(Vec::as_slice).enumerate()
+        self.levels.iter().map(|it| &*it.files).enumerate()
     }
 
     pub(crate) fn files(&self) -> impl Iterator<Item = (usize, &Arc<TableFile>)> {
@@ -53,8 +55,46 @@ impl Version {
             .flat_map(|(level, files)| files.iter().map(move |file| (level, file)))
     }
 
+    pub(crate) fn summaries(&self) -> &[Level] {
+        &self.levels
+    }
+
     pub(crate) fn level_bytes(&self, level: usize) -> u64 {
-        self.level(level).iter().map(|file| file.meta().size).sum()
+        self.levels.get(level).map_or(0, |it| it.bytes)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.levels.iter().map(|it| it.bytes).sum()
+    }
+
+    /// Returns the tables that overlap `lower..upper`, with their levels. An empty `upper` means no
+    /// upper bound.
+    pub(crate) fn files_in(
+        &self,
+        lower: &[u8],
+        upper: &[u8],
+    ) -> impl Iterator<Item = (usize, &Arc<TableFile>)> {
+        self.levels().flat_map(move |(level, files)| {
+            let near = if level == 0 {
+                files
+            } else {
+                &files[positions_in(files, lower, upper)]
+            };
+            near.iter()
+                .filter(move |it| in_bounds(&it.meta().range, lower, upper))
+                .map(move |it| (level, it))
+        })
+    }
+
+    /// Returns the table with this metadata and its level, if it is part of the version.
+    pub(crate) fn locate(&self, meta: &FileMeta) -> Option<(usize, &Arc<TableFile>)> {
+        let sorted = (1..self.level_count())
+            .filter_map(|level| Some((level, self.find(level, &meta.range.start)?)));
+        self.level(0)
+            .iter()
+            .map(|it| (0, it))
+            .chain(sorted)
+            .find(|(_, it)| it.meta().number == meta.number)
     }
 
     /// Returns the tables of a sorted level that overlap the range, in key order.
@@ -108,40 +148,48 @@ impl Version {
         removed: &BTreeSet<u64>,
         added: &[(usize, Arc<TableFile>)],
     ) -> Version {
-        let mut levels = self.levels.clone();
-        for files in &mut levels {
-            files.retain(|file| !removed.contains(&file.meta().number));
-        }
-        Version::from_files(levels, added).expect("edits keep levels sorted and disjoint")
+        self.try_apply(removed, added)
+            .expect("edits keep levels sorted and disjoint")
     }
 
-    /// Creates a version from `levels` and the `added` tables. Fails if tables in a sorted level
-    /// overlap.
+    /// Creates a version with at least `levels` levels. Fails if tables in a sorted level overlap.
     pub(crate) fn from_files(
-        mut levels: Vec<Vec<Arc<TableFile>>>,
+        levels: usize,
+        files: &[(usize, Arc<TableFile>)],
+    ) -> Result<Version, Malformed> {
+        let count = files
+            .iter()
+            .map(|(level, _)| level + 1)
+            .fold(levels, usize::max);
+        Version {
+            levels: vec![Level::default(); count],
+            ..Version::default()
+        }
+        .try_apply(&BTreeSet::new(), files)
+    }
+
+    fn try_apply(
+        &self,
+        removed: &BTreeSet<u64>,
         added: &[(usize, Arc<TableFile>)],
     ) -> Result<Version, Malformed> {
-        let deepest = added.iter().map(|(level, _)| level + 1).max().unwrap_or(0);
-        levels.resize(levels.len().max(deepest), Vec::new());
-        for (level, files) in levels.iter_mut().enumerate() {
-            let new = added.iter().filter(|(to, _)| *to == level);
-            files.extend(new.map(|(_, file)| file.clone()));
-            if level == 0 {
-                files.sort_by_key(|f| Reverse((f.meta().largest_sequence, f.meta().number)));
-                continue;
-            }
-            files.sort_by(|a, b| a.meta().range.start.cmp(&b.meta().range.start));
-            let disjoint = |pair: &[Arc<TableFile>]| {
-                let next = &pair[1].meta().range.start;
-                pair[0].meta().range.ends_before(next)
-            };
-            if !files.windows(2).all(disjoint) {
-                return Err(Malformed("tables of a sorted level overlap"));
+        let (mut levels, mut left) = (self.levels.clone(), removed.len());
+        for (number, level) in levels.iter_mut().enumerate() {
+            let new = added
+                .iter()
+                .filter(|(to, _)| *to == number)
+                .map(|(_, file)| file);
+            let is_removed = |file: &&Arc<TableFile>| removed.contains(&file.meta().number);
+            let gone = level.files.iter().filter(is_removed).take(left).count();
+            left -= gone;
+            if gone > 0 || new.clone().next().is_some() {
+                let kept = level.files.iter().filter(|it| !is_removed(it));
+                *level = Level::new(number, kept.chain(new).cloned().collect())?;
             }
         }
         Ok(Version {
             levels,
-            debt_bytes: OnceLock::new(),
+            ..Version::default()
         })
     }
 }

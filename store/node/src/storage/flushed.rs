@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_lsm::{Lsm, OriginId};
+use tinykv_lsm::{FlushCursor, Lsm};
 use tinykv_raft::{GroupId, LogIndex};
 
 /// A tracker that reports each flushed index once.
 #[derive(Debug, Default)]
 pub struct FlushedIndexes {
-    reported: BTreeMap<OriginId, u64>,
+    cursor: FlushCursor,
     /// The tree's change count at the last call of `take_advanced`.
     last_change_count: Option<u64>,
 }
@@ -20,14 +20,10 @@ impl FlushedIndexes {
         if self.last_change_count.replace(changes) == Some(changes) {
             return BTreeMap::new();
         }
-        let flushed = lsm.flushed();
-        let is_news =
-            |(origin, index): &(&OriginId, &u64)| self.reported.get(*origin) != Some(*index);
-        let news = flushed.iter().filter(is_news);
-        let news = news.map(|(origin, index)| (GroupId(origin.0), LogIndex(*index)));
-        let news = news.collect();
-        self.reported = flushed;
-        news
+        let advanced = lsm.flushed_since(&mut self.cursor).into_iter();
+        advanced
+            .map(|(origin, index)| (GroupId(origin.0), LogIndex(index)))
+            .collect()
     }
 
     /// Returns the tree's change count at the last call of `take_advanced`. The next call returns

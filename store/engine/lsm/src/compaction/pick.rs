@@ -188,9 +188,16 @@ pub(crate) fn pick(
     };
     let last = version.level_count() - 1;
     let stale = || {
-        (0..last).find_map(|level| {
-            pick_in_level(version, options, &targets, busy, level, is_delete_heavy)
-        })
+        (0..last)
+            .filter(|level| {
+                version.summaries()[*level]
+                    .deleting
+                    .iter()
+                    .any(|it| is_delete_heavy(it))
+            })
+            .find_map(|level| {
+                pick_in_level(version, options, &targets, busy, level, is_delete_heavy)
+            })
     };
     let small = || pick_small(version, options, busy, room, pending_from);
     // Once back-pressure starts, moving tables down takes priority, because small merges alone
@@ -204,7 +211,7 @@ pub(crate) fn pick(
     if tables >= options.l0_compaction_files {
         due.push((tables as f64 / options.l0_compaction_files as f64, 0));
     }
-    for level in 1..last {
+    for level in (1..last).filter(|it| version.level_bytes(*it) > targets.bytes[*it]) {
         let bytes: u64 = unclaimed_tables(version.level(level), busy)
             .map(|f| f.meta().size)
             .sum();
@@ -343,18 +350,22 @@ pub(crate) fn pick_matching(
 /// Picks the table with the largest share of garbage, if that exceeds the tolerance.
 pub(crate) fn pick_garbage(
     version: &Version,
+    candidates: &[Arc<TableFile>],
     tolerance: Tolerance,
     busy: &[&Reservation],
     room: u64,
 ) -> Option<CompactionTask> {
-    let candidates = version.files().filter(|(level, file)| {
-        tolerance.is_exceeded(file, &[State::Garbage])
-            && file.live_bytes() <= room
-            && is_available(file, busy)
-            && !busy
-                .iter()
-                .any(|it| it.conflicts_with((*level, *level), &file.meta().range))
-    });
+    let candidates = candidates
+        .iter()
+        .filter_map(|it| version.locate(it.meta()))
+        .filter(|(level, file)| {
+            tolerance.is_exceeded(file, &[State::Garbage])
+                && file.live_bytes() <= room
+                && is_available(file, busy)
+                && !busy
+                    .iter()
+                    .any(|it| it.conflicts_with((*level, *level), &file.meta().range))
+        });
     let (level, file) =
         candidates.min_by_key(|(_, it)| it.live_bytes() * 100 / it.meta().size.max(1))?;
     Some(CompactionTask::rewrite(level, file))
@@ -364,7 +375,7 @@ pub(crate) fn pick_garbage(
 /// space.
 fn is_delete_heavy(file: &TableFile) -> bool {
     let meta = file.meta();
-    meta.range_tombstones > 0 || meta.deletes * 2 > meta.entries
+    meta.range_tombstones > 0 || meta.has_mostly_deletes()
 }
 
 fn unclaimed_tables<'a>(

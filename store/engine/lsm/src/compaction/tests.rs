@@ -91,7 +91,7 @@ fn version(tables: &[(usize, FileMeta)]) -> Version {
     let files: Vec<_> = tables
         .map(|(level, meta)| (*level, TableFile::new(meta.clone(), &context)))
         .collect();
-    Version::from_files(vec![Vec::new(); 5], &files).expect("disjoint")
+    Version::from_files(5, &files).expect("disjoint")
 }
 
 fn numbers(choice: &CompactionTask) -> Vec<u64> {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 use tinykv_sync::atomic::Ordering;
 
+use super::ledger::Ledger;
 use super::{SHARE_OF_OLD, State, samples};
 use crate::reclaim;
 use crate::tree::Inner;
@@ -29,6 +30,7 @@ pub(crate) struct Survey {
     /// `None` while a thread runs a round.
     pass: Mutex<Option<Pass>>,
     resized: Mutex<Vec<[Bytes; 2]>>,
+    pub(crate) ledger: Ledger,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +54,7 @@ impl Survey {
         Survey {
             pass: Mutex::new(Some(pass)),
             resized: Mutex::default(),
+            ledger: Ledger::default(),
         }
     }
 
@@ -82,6 +85,7 @@ impl Survey {
             let deleted = file.samples.share(&[State::Deleted]);
             // A damaged table reports itself. After any error, the next pass tries again.
             cost += samples::update(inner, &tree, &file, now).unwrap_or(ROUND_BYTES / 8);
+            self.ledger.record(&file);
             if file.samples.share(&[State::Deleted]) > deleted {
                 reclaim::on_delete(inner, &tree.active);
             }

@@ -1,5 +1,6 @@
 //! The inputs of a merge: memtables, tables and sorted levels of tables.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -97,7 +98,9 @@ pub(crate) enum Step<'a> {
 /// An iterator over sorted, disjoint tables. It opens each table on reaching it.
 #[derive(Debug)]
 pub(crate) struct LevelIter {
-    files: Vec<Arc<TableFile>>,
+    /// The tables of the run are `level[positions]`.
+    level: Arc<[Arc<TableFile>]>,
+    positions: Range<usize>,
     fetch: ReadPolicy,
     /// The index of the current table.
     index: usize,
@@ -109,8 +112,19 @@ pub(crate) struct LevelIter {
 
 impl LevelIter {
     pub(crate) fn new(files: Vec<Arc<TableFile>>, fetch: ReadPolicy) -> LevelIter {
+        let positions = 0..files.len();
+        LevelIter::over(files.into(), positions, fetch)
+    }
+
+    /// Creates an iterator over a part of a level, without copying its list of tables.
+    pub(crate) fn over(
+        level: Arc<[Arc<TableFile>]>,
+        positions: Range<usize>,
+        fetch: ReadPolicy,
+    ) -> LevelIter {
         LevelIter {
-            files,
+            level,
+            positions,
             fetch,
             index: 0,
             table: None,
@@ -126,7 +140,13 @@ impl LevelIter {
 
     /// Makes the iterator pass over gaps that cannot affect its caller's result.
     fn skip(&mut self, skipped: &SkippedGaps) {
-        self.files.retain(|file| !skipped.has_table(file));
+        self.level = self
+            .files()
+            .iter()
+            .filter(|file| !skipped.has_table(file))
+            .cloned()
+            .collect();
+        self.positions = 0..self.level.len();
         self.skipped = skipped.clone();
     }
 
@@ -147,7 +167,7 @@ impl LevelIter {
     fn apply(&mut self, step: Step<'_>) -> Result<(), LsmError> {
         let mut moved = self.try_step(step);
         while let (Err(error), Some(losses), Some(file)) =
-            (&moved, &self.losses, self.files.get(self.index))
+            (&moved, &self.losses, self.files().get(self.index))
         {
             let Some(lost) = losses.record(file, error) else {
                 break;
@@ -167,7 +187,7 @@ impl LevelIter {
                 self.skip_forward()
             }
             Step::Last => {
-                self.open_table(self.files.len().checked_sub(1))?;
+                self.open_table(self.files().len().checked_sub(1))?;
                 self.table.as_mut().map_or(Ok(()), TableIter::last)?;
                 self.skip_backward()
             }
@@ -187,7 +207,7 @@ impl LevelIter {
             }
             Step::SeekBefore(target) => {
                 // All tables after the one that may hold the target contain only larger keys.
-                let last = self.files.len().checked_sub(1);
+                let last = self.files().len().checked_sub(1);
                 self.open_table(last.map(|last| last.min(self.file_at(target))))?;
                 let sought = self.table.as_mut().map(|table| table.seek_before(target));
                 sought.unwrap_or(Ok(()))?;
@@ -196,9 +216,13 @@ impl LevelIter {
         }
     }
 
+    fn files(&self) -> &[Arc<TableFile>] {
+        &self.level[self.positions.clone()]
+    }
+
     fn file_at(&self, target: &[u8]) -> usize {
         let user = key::user_key(target);
-        self.files
+        self.files()
             .partition_point(|file| file.meta().range.ends_before(user))
     }
 
@@ -219,7 +243,9 @@ impl LevelIter {
     }
 
     fn open_table(&mut self, index: Option<usize>) -> Result<(), LsmError> {
-        let Some((index, file)) = index.and_then(|i| Some((i, self.files.get(i)?))) else {
+        let Some((index, file)) =
+            index.and_then(|i| Some((i, self.level[self.positions.clone()].get(i)?)))
+        else {
             self.table = None;
             return Ok(());
         };

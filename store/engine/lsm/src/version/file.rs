@@ -86,6 +86,10 @@ impl FileMeta {
         }
     }
 
+    pub(crate) fn has_mostly_deletes(&self) -> bool {
+        self.deletes * 2 > self.entries
+    }
+
     /// Returns whether the table is small enough that it should be merged with its neighbours.
     pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
         self.raw_bytes < options.table_bytes_max / SMALL_TABLE_DIVISOR
@@ -198,6 +202,15 @@ impl TableFile {
         (self.meta.size as f64 * self.samples.share(states)) as u64
     }
 
+    /// Returns whether damage was ever confirmed in any table of this table's tree.
+    pub(crate) fn is_tree_damaged(&self) -> bool {
+        self.context.cache.was_damaged()
+    }
+
+    pub(crate) fn is_obsolete(&self) -> bool {
+        self.obsolete.load(Ordering::Acquire)
+    }
+
     /// Marks the file for removal when the last version that references it is dropped.
     pub(crate) fn mark_obsolete(&self) {
         self.obsolete.store(true, Ordering::Release);
@@ -206,7 +219,7 @@ impl TableFile {
 
 impl Drop for TableFile {
     fn drop(&mut self) {
-        if self.obsolete.load(Ordering::Acquire) {
+        if self.is_obsolete() {
             self.context.obsolete_files.push(self.path());
             self.context.changes.note();
         }

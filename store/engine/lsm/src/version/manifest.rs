@@ -20,7 +20,7 @@
 //! A tree never appends to a MANIFEST from before it was opened. It starts a new one with the full
 //! state and points CURRENT to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,17 +79,12 @@ pub(crate) struct ManifestState {
 impl ManifestState {
     /// Applies an edit. Fails if the edit is inconsistent with the current state.
     pub(crate) fn apply(&mut self, edit: &VersionEdit) -> Result<(), Malformed> {
+        self.check(edit)?;
         for number in &edit.removed {
-            if self.files.remove(number).is_none() {
-                return Err(Malformed("an edit removes a table that is not there"));
-            }
+            self.files.remove(number);
         }
-        for (level, meta) in &edit.added {
-            let entry = (*level, meta.clone());
-            if self.files.insert(meta.number, entry).is_some() {
-                return Err(Malformed("an edit adds a table twice"));
-            }
-        }
+        self.files
+            .extend(edit.added.iter().map(|it| (it.1.number, it.clone())));
         for (origin, change) in &edit.applied {
             match change {
                 AppliedChange::Advance(index) => self.applied.insert(*origin, *index),
@@ -98,6 +93,23 @@ impl ManifestState {
         }
         self.last_sequence = self.last_sequence.max(edit.last_sequence);
         self.next_file = self.next_file.max(edit.next_file);
+        Ok(())
+    }
+
+    fn check(&self, edit: &VersionEdit) -> Result<(), Malformed> {
+        let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
+        if !edit
+            .removed
+            .iter()
+            .all(|it| self.files.contains_key(it) && removed.insert(*it))
+        {
+            return Err(Malformed("an edit removes a table that is not there"));
+        }
+        let is_new =
+            |it: u64| (!self.files.contains_key(&it) || removed.contains(&it)) && added.insert(it);
+        if !edit.added.iter().map(|(_, meta)| meta.number).all(is_new) {
+            return Err(Malformed("an edit adds a table twice"));
+        }
         Ok(())
     }
 
@@ -124,6 +136,8 @@ pub(crate) struct Manifest {
     number: u64,
     /// The offset of the next frame.
     end: u64,
+    /// The size of the first frame, which holds the whole state.
+    state_bytes: u64,
     /// The number of syncs so far, which determines the slot to write next.
     syncs: u64,
     state: ManifestState,
@@ -177,6 +191,7 @@ impl Manifest {
             file,
             number,
             end,
+            state_bytes: frame.len() as u64,
             syncs: 1,
             state,
             is_current: false,
@@ -191,6 +206,11 @@ impl Manifest {
 
     pub(crate) fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Returns whether a new MANIFEST would be less than half as long.
+    pub(crate) fn is_mostly_edits(&self) -> bool {
+        self.end >= 2 * self.state_bytes
     }
 
     /// Returns the length of the file, in bytes.
@@ -232,8 +252,7 @@ impl Manifest {
     /// may be removed only through [`Manifest::queue_for_removal`].
     pub(crate) fn append(&mut self, edit: &VersionEdit) -> Result<(), LsmError> {
         self.repair()?;
-        let mut next = self.state.clone();
-        next.apply(edit).map_err(|Malformed(reason)| {
+        self.state.check(edit).map_err(|Malformed(reason)| {
             LsmError::corruption(self.file.path(), self.end, reason)
         })?;
         let frame = encode_frame(self.number, self.end, &edit.encode())?;
@@ -254,7 +273,7 @@ impl Manifest {
             return Err(error);
         }
         self.end += frame.len() as u64;
-        self.state = next;
+        self.state.apply(edit).expect("the edit was checked");
         self.syncs += 1;
         // The next sync makes the slot durable. A missing slot update can make damage in this file
         // look like a torn tail, so a failed update is retried before the next edit.
