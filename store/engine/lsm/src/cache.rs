@@ -4,6 +4,10 @@
 //! It is sharded and scan-resistant (the `quick_cache` crate, similar to S3-FIFO with ghost
 //! entries). The hasher is fixed, so that every run of a simulation evicts the same blocks and
 //! serves the same lookups without I/O.
+//!
+//! Index and filter partitions have a cache of their own, with up to half of the bytes, because one
+//! of them serves over a hundred data blocks. Data blocks get what those and the top indexes of
+//! open tables leave.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,6 +24,9 @@ use crate::table::{Block, Filter, OpenFiles};
 /// Memory overhead of a cache entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 const SHARDS: usize = 16;
+
+/// The capacities change in steps of `1 / STEPS` of their sum.
+const STEPS: u64 = 64;
 /// Default maximum number of open table files; see [`BlockCache::with_files_max`].
 const FILES_MAX: usize = 512;
 
@@ -29,15 +36,20 @@ pub(crate) type CacheKey = (u64, u64);
 /// A cached block or filter.
 #[derive(Clone, Debug)]
 pub(crate) enum CacheEntry {
-    /// A data block or an index block.
-    Block(Arc<Block>),
+    /// A data block.
+    Data(Arc<Block>),
+    /// An index partition.
+    Index(Arc<Block>),
     /// A filter partition.
     Filter(Arc<Filter>),
 }
 
 /// The block cache, with its counters and the open table files.
 pub(crate) struct BlockCache {
-    cache: Cache<CacheKey, CacheEntry, BlockWeighter, DeterministicBuildHasher>,
+    data: Entries,
+    metadata: Entries,
+    /// A leaf lock.
+    budget: Mutex<Budget>,
     hits: AtomicU64,
     misses: AtomicU64,
     pub(crate) filters: FilterCounters,
@@ -47,6 +59,17 @@ pub(crate) struct BlockCache {
     pub(crate) suspects: Mutex<BTreeSet<u64>>,
     /// Whether damage was ever confirmed. Until then, no search for damaged tables is needed.
     was_damaged: AtomicBool,
+}
+
+type Entries = Cache<CacheKey, CacheEntry, BlockWeighter, DeterministicBuildHasher>;
+
+#[derive(Debug, Default)]
+struct Budget {
+    bytes_max: u64,
+    /// The size of the top indexes of open tables.
+    pinned_bytes: u64,
+    /// The capacities of the caches for data and metadata.
+    capacities: [u64; 2],
 }
 
 /// Counters of filter effectiveness, across all tables.
@@ -95,19 +118,27 @@ impl fmt::Debug for BlockCache {
 impl BlockCache {
     pub(crate) fn new(bytes_max: u64, block_bytes: usize) -> BlockCache {
         let items = bytes_max / (block_bytes + ENTRY_OVERHEAD_BYTES) as u64;
-        let options = OptionsBuilder::new()
-            .shards(SHARDS)
-            .estimated_items_capacity(usize::try_from(items).unwrap_or(usize::MAX).max(1))
-            .weight_capacity(bytes_max)
-            .build()
-            .expect("both capacities are given");
-        BlockCache {
-            cache: Cache::with_options(
+        let entries = |bytes| {
+            let options = OptionsBuilder::new()
+                .shards(SHARDS)
+                .estimated_items_capacity(usize::try_from(items).unwrap_or(usize::MAX).max(1))
+                .weight_capacity(bytes)
+                .build()
+                .expect("both capacities are given");
+            Cache::with_options(
                 options,
                 BlockWeighter,
                 DeterministicBuildHasher,
                 DefaultLifecycle::default(),
-            ),
+            )
+        };
+        BlockCache {
+            data: entries(bytes_max),
+            metadata: entries(bytes_max / 2),
+            budget: Mutex::new(Budget {
+                bytes_max,
+                ..Budget::default()
+            }),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             filters: FilterCounters::default(),
@@ -125,8 +156,19 @@ impl BlockCache {
         }
     }
 
-    pub(crate) fn get(&self, key: CacheKey) -> Option<CacheEntry> {
-        let found = self.cache.get(&key);
+    pub(crate) fn data(&self, key: CacheKey) -> Option<CacheEntry> {
+        self.count(self.data.get(&key))
+    }
+
+    pub(crate) fn metadata(&self, key: CacheKey) -> Option<CacheEntry> {
+        self.count(self.metadata.get(&key))
+    }
+
+    pub(crate) fn has_metadata(&self, key: CacheKey) -> bool {
+        self.metadata.contains_key(&key)
+    }
+
+    fn count(&self, found: Option<CacheEntry>) -> Option<CacheEntry> {
         let counter = if found.is_some() {
             &self.hits
         } else {
@@ -137,7 +179,44 @@ impl BlockCache {
     }
 
     pub(crate) fn insert(&self, key: CacheKey, value: CacheEntry) {
-        self.cache.insert(key, value);
+        if matches!(value, CacheEntry::Data(_)) {
+            self.data.insert(key, value);
+        } else {
+            self.metadata.insert(key, value);
+            self.rebalance(|_| ());
+        }
+    }
+
+    /// Charges the cache for the top index of a table that was opened.
+    pub(crate) fn on_open(&self, pinned_bytes: u64) {
+        self.rebalance(|it| it.pinned_bytes += pinned_bytes);
+    }
+
+    /// Releases a closed table's top index, and its index and filter partitions.
+    pub(crate) fn on_close(&self, pinned_bytes: u64, metadata: impl Iterator<Item = CacheKey>) {
+        metadata.for_each(|key| drop(self.metadata.remove(&key)));
+        self.rebalance(|it| it.pinned_bytes -= pinned_bytes);
+    }
+
+    fn rebalance(&self, change: impl FnOnce(&mut Budget)) {
+        let mut budget = self.budget.lock();
+        change(&mut budget);
+        let step = (budget.bytes_max / STEPS).max(1);
+        // Reads need some cache, however many tables are open.
+        let shared = budget
+            .bytes_max
+            .saturating_sub(budget.pinned_bytes / step * step)
+            .max(budget.bytes_max / 4);
+        let used = self
+            .metadata
+            .weight()
+            .next_multiple_of(step)
+            .min(shared / 2);
+        let capacities = [shared - used, shared / 2];
+        if std::mem::replace(&mut budget.capacities, capacities) != capacities {
+            self.data.set_capacity(capacities[0]);
+            self.metadata.set_capacity(capacities[1]);
+        }
     }
 
     pub(crate) fn on_damage(&self) {
@@ -149,11 +228,11 @@ impl BlockCache {
     }
 
     pub(crate) fn resize(&self, bytes_max: u64) {
-        self.cache.set_capacity(bytes_max);
+        self.rebalance(|it| it.bytes_max = bytes_max);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.cache.weight()
+        self.data.weight() + self.metadata.weight()
     }
 
     pub(crate) fn hits(&self) -> u64 {
@@ -171,7 +250,7 @@ struct BlockWeighter;
 impl Weighter<CacheKey, CacheEntry> for BlockWeighter {
     fn weight(&self, _: &CacheKey, value: &CacheEntry) -> u64 {
         let bytes = match value {
-            CacheEntry::Block(block) => block.size(),
+            CacheEntry::Data(block) | CacheEntry::Index(block) => block.size(),
             CacheEntry::Filter(filter) => filter.size(),
         };
         (bytes + ENTRY_OVERHEAD_BYTES) as u64

@@ -89,6 +89,15 @@ impl LsmError {
         }
     }
 
+    /// Returns whether a read that must not wait was given up. An ordinary read may succeed.
+    pub fn is_would_block(&self) -> bool {
+        matches!(self, LsmError::Io { source } if source.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    pub(crate) fn would_block() -> LsmError {
+        io::Error::from(io::ErrorKind::WouldBlock).into()
+    }
+
     pub(crate) fn corruption(file: &Path, offset: u64, reason: impl Into<String>) -> LsmError {
         LsmError::Corruption {
             file: file.to_owned(),

@@ -104,7 +104,7 @@ impl Default for LsmOptions {
             immutable_memtables_max: 4,
             block_bytes: 4 << 10,
             block_restart_interval: 16,
-            index_partition_bytes: 16 << 10,
+            index_partition_bytes: 4 << 10,
             compression: Compression::Lz4,
             compression_last_level: Compression::Zstd,
             filter: FilterKind::WholeKey,

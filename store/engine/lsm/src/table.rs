@@ -9,8 +9,8 @@
 //! footer        handles of those three, the file's salt, format version, checksum, magic
 //! ```
 //!
-//! The index and the filter are split into partitions that are read through the block cache, so an
-//! open table's memory use does not grow with its number of keys. Every block is followed by a
+//! The index and the filter are split into partitions that are read through the block cache, and only the top
+//! index stays in memory. Every block is followed by a
 //! codec byte and a checksum. The checksum covers the file's salt, the block's offset, its bytes
 //! and the codec byte, so a block that was moved or belongs to another file fails verification.
 
@@ -27,6 +27,7 @@ mod open_files;
 mod read_ahead;
 mod reader;
 mod sample;
+mod top_index;
 mod writer;
 
 #[cfg(any(test, feature = "fuzzing"))]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Snapshot;
 use crate::LsmError;
 use crate::key;
-use crate::table::{Lookup, PointReader, ReadPolicy};
+use crate::table::{Lookup, PointReader, ReadPolicy, Table};
 use crate::version::TableFile;
 
 /// The result of a lookup that does not wait for a disk.
@@ -131,11 +131,16 @@ impl Snapshot {
             let mut getter = None;
             for asked in asked.iter_mut().filter(|asked| asked.answer.is_none()) {
                 if file.meta().range.contains(asked.user) {
-                    asked.search_table(file, &mut getter, fetch)?;
+                    asked.search_table(file, &mut getter, PointReader::new, fetch)?;
                 }
             }
         }
         for level in (1..version.level_count()).filter(|it| !version.level(*it).is_empty()) {
+            let open = if level + 1 == version.level_count() {
+                PointReader::for_last_level
+            } else {
+                PointReader::new
+            };
             let mut last: Option<&Arc<TableFile>> = None;
             let mut getter = None;
             for asked in asked.iter_mut().filter(|asked| asked.answer.is_none()) {
@@ -146,7 +151,7 @@ impl Snapshot {
                     last = Some(file);
                     getter = None;
                 }
-                asked.search_table(file, &mut getter, fetch)?;
+                asked.search_table(file, &mut getter, open, fetch)?;
             }
         }
         Ok(())
@@ -181,6 +186,7 @@ impl<'a> KeyLookup<'a> {
         &mut self,
         file: &TableFile,
         getter: &mut Option<PointReader>,
+        open: fn(Arc<Table>, ReadPolicy) -> PointReader,
         fetch: ReadPolicy,
     ) -> Result<(), LsmError> {
         if self.cover > file.meta().largest_sequence {
@@ -192,7 +198,7 @@ impl<'a> KeyLookup<'a> {
         }
         let getter = match getter {
             Some(getter) => getter,
-            None => getter.insert(PointReader::new(file.table()?, fetch)),
+            None => getter.insert(open(file.table()?, fetch)),
         };
         if file.meta().range_tombstones > 0 {
             let tombstones = getter.table().tombstones();

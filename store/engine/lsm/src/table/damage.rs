@@ -55,7 +55,7 @@ impl Table {
     /// Returns the keys that a partition may hold. A table has one version of each key, so
     /// partitions share none.
     pub(crate) fn partition_keys(&self, number: usize) -> KeyRange {
-        let end_of = |number: usize| successor(&self.partitions()[number].last_key);
+        let end_of = |number: usize| successor(self.top.last_key(&self.partitions()[number]));
         let start = number.checked_sub(1).map(end_of);
         let start = start.unwrap_or_else(|| self.properties().smallest.clone());
         KeyRange::half_open(start, end_of(number))
@@ -71,7 +71,7 @@ impl Table {
         if !partition.filter.is_none() {
             findings.record(self.check_block(partition.filter, &mut ReadAhead::default()))?;
         }
-        let Some(index) = findings.record(self.block(partition.index, ReadPolicy::FileOnly))?
+        let Some(index) = findings.record(self.index(partition.index, ReadPolicy::FileOnly))?
         else {
             findings.add_gap(partition.index.offset, keys);
             return Ok(());
@@ -105,7 +105,7 @@ impl Table {
         let mut partitions = self.partitions().iter().zip(stretches);
         let (partition, whole) =
             partitions.find(|(partition, _)| offset <= partition.index.offset)?;
-        let Ok(index) = self.block(partition.index, ReadPolicy::Read) else {
+        let Ok(index) = self.index(partition.index, ReadPolicy::Read) else {
             return Some(whole);
         };
         let mut index = BlockIter::new(index, None);

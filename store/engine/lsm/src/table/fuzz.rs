@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::block::{Block, BlockBuilder, BlockIter};
 use super::filter::{self, Filter};
 use super::format::{FOOTER_BYTES, FORMAT_VERSION, Footer, FooterError, Handle, Properties};
-use super::reader::decode_top_index;
+use super::top_index::TopIndex;
 use crate::PrefixRule;
 use crate::key::{self, Kind};
 
@@ -85,11 +85,13 @@ pub(crate) fn footer_seed() -> Vec<u8> {
 
 /// Decodes a top index, and checks that its partitions are ascending if it is accepted.
 pub(crate) fn index(data: &[u8]) {
-    if let Ok(partitions) = decode_top_index(Bytes::copy_from_slice(data)) {
+    if let Ok(top) = TopIndex::decode(Bytes::copy_from_slice(data)) {
+        let partitions = &top.partitions;
         assert!(partitions.len() <= data.len());
-        let rises = |pair: &[super::reader::Partition]| {
-            key::compare(&pair[0].last_key, &pair[1].last_key).is_lt()
+        let rises = |pair: &[super::top_index::Partition]| {
+            key::compare(top.last_key(&pair[0]), top.last_key(&pair[1])).is_lt()
         };
+
         assert!(partitions.windows(2).all(rises));
     }
 }

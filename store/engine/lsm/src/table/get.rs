@@ -17,6 +17,8 @@ use crate::memtable::KeyVersion;
 pub(crate) struct PointReader {
     table: Arc<Table>,
     fetch: ReadPolicy,
+    /// Whether a filter is loaded only after a lookup in its partition has found nothing.
+    defers_filters: bool,
     partition: Option<PartitionParts>,
     data: Option<(Handle, BlockIter)>,
 }
@@ -34,8 +36,17 @@ impl PointReader {
         PointReader {
             table,
             fetch,
+            defers_filters: false,
             partition: None,
             data: None,
+        }
+    }
+
+    /// Creates a reader for the last level, where most keys that are looked up exist.
+    pub(crate) fn for_last_level(table: Arc<Table>, fetch: ReadPolicy) -> PointReader {
+        PointReader {
+            defers_filters: true,
+            ..PointReader::new(table, fetch)
         }
     }
 
@@ -73,6 +84,13 @@ impl PointReader {
                 index: None,
             });
         }
+        if self.defers_filters && !filter.is_none() && !self.table.is_filter_cached(filter) {
+            match self.search(index, user, target) {
+                // The filter may rule out a key whose block is unreadable.
+                Ok(Lookup::Missing) | Err(_) => {}
+                found => return found,
+            }
+        }
         let is_counted = self.fetch != ReadPolicy::ReadOnce;
         let passes = filter.is_none() || {
             let Some(passes) = self.check_filter(filter, user)? else {
@@ -86,16 +104,20 @@ impl PointReader {
         if !passes {
             return Ok(Lookup::Missing);
         }
-        let Some(handle) = self.seek_index(index, target)? else {
-            return Ok(Lookup::NeedsRead);
-        };
-        let Some(found) = self.seek_data(handle, user, target)? else {
-            return Ok(Lookup::NeedsRead);
-        };
+        let found = self.search(index, user, target)?;
         if found == Lookup::Missing && !filter.is_none() && is_counted {
             self.table.filter_counters().record_false_positive();
         }
         Ok(found)
+    }
+
+    fn search(&mut self, index: Handle, user: &[u8], target: &[u8]) -> Result<Lookup, LsmError> {
+        let Some(handle) = self.seek_index(index, target)? else {
+            return Ok(Lookup::NeedsRead);
+        };
+        Ok(self
+            .seek_data(handle, user, target)?
+            .unwrap_or(Lookup::NeedsRead))
     }
 
     /// Returns whether the filter may contain the key, or `None` if the filter is not cached and
@@ -119,7 +141,7 @@ impl PointReader {
             return Ok(None);
         };
         if parts.index.is_none() {
-            let block = self.table.try_block(handle, self.fetch)?;
+            let block = self.table.try_index(handle, self.fetch)?;
             parts.index = block.map(|block| BlockIter::new(block, None));
         }
         let Some(index) = &mut parts.index else {
@@ -147,7 +169,7 @@ impl PointReader {
             .as_ref()
             .is_none_or(|(loaded, _)| *loaded != handle)
         {
-            let block = self.table.try_block(handle, self.fetch)?;
+            let block = self.table.try_block(handle, self.fetch, None)?;
             let sequence = self.table.sequence();
             self.data = block.map(|block| (handle, BlockIter::new(block, sequence)));
         }

@@ -178,7 +178,7 @@ impl TableIter {
             Some(entry) if self.skips(entry.index) => None,
             Some(entry) => Some(Cursor {
                 handle: entry.index,
-                iter: BlockIter::new(self.table.block(entry.index, self.fetch)?, None),
+                iter: BlockIter::new(self.table.index(entry.index, self.fetch)?, None),
             }),
         };
         Ok(())
@@ -202,7 +202,7 @@ impl TableIter {
         }
         let block = self
             .table
-            .block_with_read_ahead(handle, self.fetch, &mut self.ahead)?;
+            .block(handle, self.fetch, Some(&mut self.ahead))?;
         self.data = Some(Cursor {
             handle,
             iter: BlockIter::new(block, self.table.sequence()),

@@ -23,7 +23,7 @@ impl Table {
     pub(crate) fn partition_spans(&self) -> Vec<KeySpan> {
         let (mut after, mut offset) = (self.properties().smallest.clone(), 0);
         let stretches = self.partitions().iter().map(|partition| {
-            let last = Bytes::copy_from_slice(key::user_key(&partition.last_key));
+            let last = Bytes::copy_from_slice(key::user_key(self.top.last_key(partition)));
             let index = partition.index;
             let end = index.offset.saturating_add(u64::from(index.len));
             let stretch = KeySpan {
@@ -47,7 +47,7 @@ impl Table {
             return Ok(Vec::new());
         };
         let corrupt = |m| self.corrupt(partition.index, m);
-        let mut index = BlockIter::new(self.block(partition.index, ReadPolicy::Read)?, None);
+        let mut index = BlockIter::new(self.index(partition.index, ReadPolicy::Read)?, None);
         let mut stretches = Vec::new();
         index.first().map_err(corrupt)?;
         while index.valid() {

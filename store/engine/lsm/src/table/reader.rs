@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use tinykv_env::{Env, is_unreadable};
@@ -14,6 +15,7 @@ use super::format::{
 };
 use super::medium::TableStorage;
 use super::read_ahead::ReadAhead;
+use super::top_index::{Partition, TopIndex};
 use crate::LsmError;
 use crate::cache::{BlockCache, CacheEntry, FilterCounters};
 use crate::codec::{Malformed, Reader};
@@ -73,15 +75,6 @@ pub(crate) struct TableSource {
     pub(crate) sequence: Option<u64>,
 }
 
-/// One partition of the index.
-#[derive(Debug)]
-pub(super) struct Partition {
-    /// The partition's last internal key, as stored.
-    pub(super) last_key: Bytes,
-    pub(super) index: Handle,
-    pub(super) filter: Handle,
-}
-
 /// An open, immutable table. Its blocks are read on demand.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -90,7 +83,9 @@ pub(crate) struct Table {
     size: u64,
     tag: u32,
     salt: u64,
-    partitions: Vec<Partition>,
+    pub(super) top: TopIndex,
+    /// Whether this handle has put index or filter partitions into the cache.
+    has_cached: AtomicBool,
     tombstones: Arc<Fragments>,
     properties: Properties,
     cache: Arc<BlockCache>,
@@ -140,7 +135,8 @@ impl Table {
             size,
             tag,
             salt: footer.salt,
-            partitions: Vec::new(),
+            top: TopIndex::default(),
+            has_cached: AtomicBool::new(false),
             tombstones: Arc::new(Fragments::default()),
             properties: Properties::default(),
             cache: cache.clone(),
@@ -162,8 +158,8 @@ impl Table {
         }
         if !footer.top_index.is_none() {
             let bytes = self.read(footer.top_index)?;
-            self.partitions =
-                decode_top_index(bytes).map_err(|m| self.corrupt(footer.top_index, m))?;
+            self.top = TopIndex::decode(bytes).map_err(|m| self.corrupt(footer.top_index, m))?;
+            self.cache.on_open(self.top.bytes());
         }
         Ok(())
     }
@@ -189,7 +185,7 @@ impl Table {
     }
 
     pub(super) fn partitions(&self) -> &[Partition] {
-        &self.partitions
+        &self.top.partitions
     }
 
     pub(super) fn sequence(&self) -> Option<u64> {
@@ -209,8 +205,9 @@ impl Table {
     /// Returns the partition that holds the first entry at or after `target`, comparing keys as
     /// they are stored.
     pub(super) fn partition_at(&self, target: &[u8]) -> usize {
-        self.partitions
-            .partition_point(|p| key::compare(&p.last_key, target).is_lt())
+        self.top
+            .partitions
+            .partition_point(|p| key::compare(self.top.last_key(p), target).is_lt())
     }
 
     /// Translates a seek target to the stored form. An ingested table stores all entries with
@@ -240,7 +237,7 @@ impl Table {
         let first = self.partition_at(&key::encode_seek(prefix, key::SEQUENCE_MAX));
         let last = self.partition_at(&key::encode(&last, 0, Kind::Delete));
         let hash = filter::hash(prefix, None);
-        let partitions = self.partitions.iter().take(last + 1).skip(first);
+        let partitions = self.top.partitions.iter().take(last + 1).skip(first);
         let mut filters = partitions.map(|partition| partition.filter);
         let found = filters.any(|filter| {
             filter.is_none()
@@ -263,12 +260,12 @@ impl Table {
     /// Returns the approximate file offset of the user key.
     pub(crate) fn offset_of(&self, user: &[u8]) -> u64 {
         let target = key::encode_seek(user, key::SEQUENCE_MAX);
-        let Some(partition) = self.partitions.get(self.partition_at(&target)) else {
+        let Some(partition) = self.top.partitions.get(self.partition_at(&target)) else {
             return self.size;
         };
         // The partition's index gives the block's offset. If it is unreadable, fall back to the
         // index's own offset, which follows the partition's data.
-        if let Ok(Some(index)) = self.try_block(partition.index, ReadPolicy::Read) {
+        if let Ok(Some(index)) = self.try_index(partition.index, ReadPolicy::Read) {
             let mut index = BlockIter::new(index, None);
             if index.seek(&target).is_ok()
                 && index.valid()
@@ -282,7 +279,7 @@ impl Table {
 
     /// Reads and verifies every block, and checks that the entries are in ascending order.
     pub(crate) fn verify(self: &Arc<Table>) -> Result<(), LsmError> {
-        for partition in &self.partitions {
+        for partition in &self.top.partitions {
             if !partition.filter.is_none() {
                 self.filter(partition.filter, ReadPolicy::FileOnly)?;
             }
@@ -307,52 +304,23 @@ impl Table {
         Ok(())
     }
 
-    /// Returns a data or index block. `fetch` must be one that [may wait](ReadPolicy::may_wait).
-    pub(super) fn block(&self, handle: Handle, fetch: ReadPolicy) -> Result<Arc<Block>, LsmError> {
-        self.try_block(handle, fetch)?
-            .ok_or_else(|| LsmError::corruption(self.path(), handle.offset, "not in the cache"))
+    /// Returns an index partition. Fails if `fetch` forbids a necessary wait.
+    pub(super) fn index(&self, handle: Handle, fetch: ReadPolicy) -> Result<Arc<Block>, LsmError> {
+        self.try_index(handle, fetch)?
+            .ok_or_else(LsmError::would_block)
     }
 
-    /// Like `block`, but reads through an iterator's read-ahead buffer.
-    pub(super) fn block_with_read_ahead(
-        &self,
-        handle: Handle,
-        fetch: ReadPolicy,
-        ahead: &mut ReadAhead,
-    ) -> Result<Arc<Block>, LsmError> {
-        self.find_block(handle, fetch, |table| ahead.read(table, handle))?
-            .ok_or_else(|| LsmError::corruption(self.path(), handle.offset, "not in the cache"))
-    }
-
-    pub(super) fn try_block(
+    pub(super) fn try_index(
         &self,
         handle: Handle,
         fetch: ReadPolicy,
     ) -> Result<Option<Arc<Block>>, LsmError> {
-        self.find_block(handle, fetch, |table| table.read_framed(handle))
-    }
-
-    fn find_block(
-        &self,
-        handle: Handle,
-        fetch: ReadPolicy,
-        read: impl FnOnce(&Table) -> Result<Bytes, LsmError>,
-    ) -> Result<Option<Arc<Block>>, LsmError> {
-        let cache_key = (self.source.number, handle.offset);
-        if fetch != ReadPolicy::FileOnly
-            && let Some(CacheEntry::Block(block)) = self.cache.get(cache_key)
-        {
-            return Ok(Some(block));
+        let parse = |bytes| Ok(CacheEntry::Index(Arc::new(Block::parse(bytes)?)));
+        match self.metadata(handle, fetch, parse)? {
+            Some(CacheEntry::Index(block)) => Ok(Some(block)),
+            Some(_) => Err(self.corrupt(handle, Malformed("not an index"))),
+            None => Ok(None),
         }
-        let Some(bytes) = self.read_uncached(handle, fetch, read)? else {
-            return Ok(None);
-        };
-        let block = Arc::new(Block::parse(bytes).map_err(|m| self.corrupt(handle, m))?);
-        if fetch.fills_cache() {
-            self.cache
-                .insert(cache_key, CacheEntry::Block(block.clone()));
-        }
-        Ok(Some(block))
     }
 
     pub(super) fn filter(
@@ -360,41 +328,91 @@ impl Table {
         handle: Handle,
         fetch: ReadPolicy,
     ) -> Result<Option<Arc<Filter>>, LsmError> {
-        let cache_key = (self.source.number, handle.offset);
-        if fetch != ReadPolicy::FileOnly
-            && let Some(CacheEntry::Filter(filter)) = self.cache.get(cache_key)
-        {
-            return Ok(Some(filter));
+        let parse = |bytes: Bytes| Ok(CacheEntry::Filter(Arc::new(Filter::parse(&bytes)?)));
+        match self.metadata(handle, fetch, parse)? {
+            Some(CacheEntry::Filter(filter)) => Ok(Some(filter)),
+            Some(_) => Err(self.corrupt(handle, Malformed("not a filter"))),
+            None => Ok(None),
         }
-        let read = |table: &Table| table.read_framed(handle);
-        let Some(bytes) = self.read_uncached(handle, fetch, read)? else {
-            return Ok(None);
-        };
-        let filter = Arc::new(Filter::parse(&bytes).map_err(|m| self.corrupt(handle, m))?);
-        if fetch.fills_cache() {
-            self.cache
-                .insert(cache_key, CacheEntry::Filter(filter.clone()));
-        }
-        Ok(Some(filter))
     }
 
-    /// Reads and verifies a block that the cache lacks, or returns `None` if `fetch` forbids the
-    /// wait. `read` returns the framed block, and may wait.
+    pub(super) fn is_filter_cached(&self, handle: Handle) -> bool {
+        self.cache.has_metadata((self.source.number, handle.offset))
+    }
+
+    fn metadata(
+        &self,
+        handle: Handle,
+        fetch: ReadPolicy,
+        parse: fn(Bytes) -> Result<CacheEntry, Malformed>,
+    ) -> Result<Option<CacheEntry>, LsmError> {
+        let cache_key = (self.source.number, handle.offset);
+        if fetch != ReadPolicy::FileOnly
+            && let Some(entry) = self.cache.metadata(cache_key)
+        {
+            return Ok(Some(entry));
+        }
+        let Some(framed) = self.read_uncached(handle, fetch, None)? else {
+            return Ok(None);
+        };
+        let entry = parse(self.unframe(framed, handle)?).map_err(|m| self.corrupt(handle, m))?;
+        if fetch.fills_cache() {
+            self.has_cached.store(true, Ordering::Relaxed);
+            self.cache.insert(cache_key, entry.clone());
+        }
+        Ok(Some(entry))
+    }
+
+    /// Returns a data block. Fails if `fetch` forbids a necessary wait.
+    pub(super) fn block(
+        &self,
+        handle: Handle,
+        fetch: ReadPolicy,
+        ahead: Option<&mut ReadAhead>,
+    ) -> Result<Arc<Block>, LsmError> {
+        self.try_block(handle, fetch, ahead)?
+            .ok_or_else(LsmError::would_block)
+    }
+
+    pub(super) fn try_block(
+        &self,
+        handle: Handle,
+        fetch: ReadPolicy,
+        ahead: Option<&mut ReadAhead>,
+    ) -> Result<Option<Arc<Block>>, LsmError> {
+        let cache_key = (self.source.number, handle.offset);
+        if fetch != ReadPolicy::FileOnly
+            && let Some(CacheEntry::Data(block)) = self.cache.data(cache_key)
+        {
+            return Ok(Some(block));
+        }
+        let Some(framed) = self.read_uncached(handle, fetch, ahead)? else {
+            return Ok(None);
+        };
+        let block =
+            Block::parse(self.unframe(framed, handle)?).map_err(|m| self.corrupt(handle, m))?;
+        let block = Arc::new(block);
+        if fetch.fills_cache() {
+            self.cache
+                .insert(cache_key, CacheEntry::Data(block.clone()));
+        }
+        Ok(Some(block))
+    }
+
+    /// Reads a framed, unverified block, or returns `None` if `fetch` forbids the wait.
     fn read_uncached(
         &self,
         handle: Handle,
         fetch: ReadPolicy,
-        read: impl FnOnce(&Table) -> Result<Bytes, LsmError>,
+        ahead: Option<&mut ReadAhead>,
     ) -> Result<Option<Bytes>, LsmError> {
-        if fetch == ReadPolicy::CacheOnly {
-            return Ok(None);
-        }
         self.check_bounds(handle)?;
-        let framed = match fetch {
-            ReadPolicy::NoWait => self.try_read_framed(handle),
-            _ => Some(read(self)?),
-        };
-        framed.map(|it| self.unframe(it, handle)).transpose()
+        match (fetch, ahead) {
+            (ReadPolicy::CacheOnly, _) => Ok(None),
+            (ReadPolicy::NoWait, _) => Ok(self.try_read_framed(handle)),
+            (_, Some(ahead)) => ahead.read(self, handle).map(Some),
+            (_, None) => self.read_framed(handle).map(Some),
+        }
     }
 
     fn try_read_framed(&self, handle: Handle) -> Option<Bytes> {
@@ -469,31 +487,15 @@ impl Table {
 impl Drop for Table {
     fn drop(&mut self) {
         self.cache.files.close(self.source.number);
+        let cached = if *self.has_cached.get_mut() {
+            self.partitions()
+        } else {
+            &[]
+        };
+        let offsets = cached
+            .iter()
+            .flat_map(|it| [it.index.offset, it.filter.offset]);
+        self.cache
+            .on_close(self.top.bytes(), offsets.map(|it| (self.source.number, it)));
     }
-}
-
-pub(super) fn decode_top_index(bytes: Bytes) -> Result<Vec<Partition>, Malformed> {
-    let mut iter = BlockIter::new(Arc::new(Block::parse(bytes)?), None);
-    let mut partitions: Vec<Partition> = Vec::new();
-    iter.first()?;
-    while iter.valid() {
-        let value = iter.value();
-        let mut reader = Reader::new(&value);
-        let index = Handle::decode(&mut reader)?;
-        let filter = Handle::decode(&mut reader)?;
-        let last_key = Bytes::copy_from_slice(iter.key());
-        let rises = partitions
-            .last()
-            .is_none_or(|last| key::compare(&last.last_key, &last_key).is_lt());
-        if !rises {
-            return Err(Malformed("partitions out of order"));
-        }
-        partitions.push(Partition {
-            last_key,
-            index,
-            filter,
-        });
-        iter.next()?;
-    }
-    Ok(partitions)
 }

@@ -19,7 +19,7 @@ impl Table {
                 continue;
             }
             bytes_read += u64::from(handle.len);
-            let mut index = BlockIter::new(self.block(handle, ReadPolicy::ReadOnce)?, None);
+            let mut index = BlockIter::new(self.index(handle, ReadPolicy::ReadOnce)?, None);
             index.first().map_err(|m| self.corrupt(handle, m))?;
             while index.valid() {
                 let data = self.data_handle(handle, &index)?;
@@ -56,7 +56,10 @@ impl Table {
     ) -> Result<(), LsmError> {
         let corrupt = |m| self.corrupt(handle, m);
         let size = |entry: &BlockIter| (entry.key().len() + entry.value_slice().len()) as u64;
-        let mut entry = BlockIter::new(self.block(handle, ReadPolicy::ReadOnce)?, self.sequence());
+        let mut entry = BlockIter::new(
+            self.block(handle, ReadPolicy::ReadOnce, None)?,
+            self.sequence(),
+        );
         let (mut total, mut passed) = (0, 0);
         entry.first().map_err(corrupt)?;
         while entry.valid() {

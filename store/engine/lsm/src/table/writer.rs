@@ -21,6 +21,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// of puts.
 const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 
+/// Number of entries between the whole keys of an index partition.
+const INDEX_RESTART_INTERVAL: usize = 8;
+
 /// The layout settings of a table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableSettings {
@@ -101,7 +104,7 @@ impl TableWriter {
             buffer: Vec::new(),
             buffer_offset: 0,
             data: BlockBuilder::new(settings.block_restart_interval),
-            index: BlockBuilder::new(1),
+            index: BlockBuilder::new(INDEX_RESTART_INTERVAL),
             top: BlockBuilder::new(1),
             hashes: Vec::new(),
             last_key: Vec::new(),
