@@ -91,7 +91,9 @@ impl LsmError {
 
     /// Returns whether a read that must not wait was given up. An ordinary read may succeed.
     pub fn is_would_block(&self) -> bool {
-        matches!(self, LsmError::Io { source } if source.kind() == io::ErrorKind::WouldBlock)
+        // `EAGAIN` from the system has the same kind, but also a code or a path.
+        matches!(self, LsmError::Io { source } if source.kind() == io::ErrorKind::WouldBlock
+            && source.raw_os_error().is_none() && source.get_ref().is_none())
     }
 
     pub(crate) fn would_block() -> LsmError {

@@ -19,10 +19,15 @@ use crate::key::{self, Kind};
 use crate::salvage::Losses;
 use crate::snapshot::Snapshot;
 use crate::sweep::SkipCounter;
+use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
 
 /// Maximum number of old versions to step over before seeking past the rest.
 const VERSIONS_STEPPED_MAX: usize = 16;
+
+/// The work of an iterator that must not delay its thread, and the cost of one key, in bytes.
+const NO_WAIT_BUDGET: usize = 256 << 10;
+const KEY_COST: usize = 128;
 
 /// The position of an iterator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +67,8 @@ pub struct Iter {
     /// The unreadable parts of tables, when salvaging. If `None`, damage is an error.
     losses: Option<Losses>,
     skips: SkipCounter,
+    /// The work that the iterator may still do, in bytes.
+    budget: usize,
 }
 
 impl Iter {
@@ -69,8 +76,8 @@ impl Iter {
         snapshot: Snapshot,
         merge: Merge,
         tombstones: Fragments,
-        lower: &[u8],
-        upper: &[u8],
+        (lower, upper): (&[u8], &[u8]),
+        fetch: ReadPolicy,
     ) -> Iter {
         Iter {
             sequence: snapshot.sequence().0,
@@ -85,6 +92,11 @@ impl Iter {
             value: Bytes::new(),
             losses: None,
             skips: SkipCounter::default(),
+            budget: if fetch.may_wait() {
+                usize::MAX
+            } else {
+                NO_WAIT_BUDGET
+            },
         }
     }
 
@@ -217,6 +229,7 @@ impl Iter {
     /// Leaves the current key. `self.key` is kept as the starting point of the next move.
     fn leave_key(&mut self, position: Position) {
         self.position = position;
+        self.budget = self.budget.saturating_sub(self.value.len());
         self.value = Bytes::new();
     }
 
@@ -242,6 +255,10 @@ impl Iter {
 
     fn find_forward(&mut self) -> Result<bool, LsmError> {
         while self.merge.valid() {
+            self.budget = self
+                .budget
+                .checked_sub(KEY_COST)
+                .ok_or_else(LsmError::would_block)?;
             let internal = self.merge.key();
             let user = key::user_key(internal);
             if !self.upper.is_empty() && user >= self.upper.as_ref() {
@@ -268,6 +285,10 @@ impl Iter {
 
     fn find_backward(&mut self) -> Result<bool, LsmError> {
         while self.merge.valid() {
+            self.budget = self
+                .budget
+                .checked_sub(KEY_COST)
+                .ok_or_else(LsmError::would_block)?;
             let user = key::user_key(self.merge.key());
             if user < self.lower.as_ref() {
                 break;

@@ -120,6 +120,16 @@ impl Snapshot {
         self.iter_where(lower, upper, ReadPolicy::Read, None, None)
     }
 
+    /// Like [`Snapshot::iter`], but reads only what [`Snapshot::try_get`] would, and at most about
+    /// 256 KiB of values or 2,000 entries.
+    ///
+    /// # Errors
+    ///
+    /// This call and the iterator fail with [`LsmError::is_would_block`] if they would need more.
+    pub fn try_iter(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
+        self.iter_where(lower, upper, ReadPolicy::NoWait, None, None)
+    }
+
     /// Like [`Snapshot::iter`], but adds no blocks to the cache. Use it for background scans, whose
     /// blocks are unlikely to be read again.
     ///
@@ -189,7 +199,7 @@ impl Snapshot {
                     .iter()
                     .filter(|it| it.meta().range_tombstones > 0)
                 {
-                    tombstones.push(file.table()?.tombstones().clone());
+                    tombstones.push(file.table_for(fetch)?.tombstones().clone());
                 }
                 sources.push(Source::Level(LevelIter::over(
                     Arc::clone(files),
@@ -204,6 +214,9 @@ impl Snapshot {
                     continue;
                 }
                 if let Some(gaps) = file.damage.gaps() {
+                    if !fetch.may_wait() {
+                        return Err(LsmError::would_block());
+                    }
                     let is_needed = self.gap_filter(file, lower, upper);
                     skipped.add(file, gaps.iter().filter(|gap| !is_needed(gap)));
                     if skipped.has_table(file) {
@@ -212,7 +225,7 @@ impl Snapshot {
                 }
                 // A table's range tombstones apply even if its keys are skipped.
                 if file.meta().range_tombstones > 0 {
-                    match file.table() {
+                    match file.table_for(fetch) {
                         Ok(table) => tombstones.push(table.tombstones().clone()),
                         Err(error) => match losses.and_then(|losses| losses.record(file, &error)) {
                             Some(_) => continue,
@@ -232,10 +245,14 @@ impl Snapshot {
         }
         skipped.apply_to(&mut sources);
         let merged = self.merge_tombstones(&tombstones, lower, upper);
-        Ok(
-            Iter::new(self.clone(), Merge::new(sources), merged, lower, upper)
-                .salvaging(losses.cloned()),
+        Ok(Iter::new(
+            self.clone(),
+            Merge::new(sources),
+            merged,
+            (lower, upper),
+            fetch,
         )
+        .salvaging(losses.cloned()))
     }
 }
 

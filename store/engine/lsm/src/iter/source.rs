@@ -253,7 +253,8 @@ impl LevelIter {
             self.table = None;
             self.index = index;
             self.table = Some(
-                TableIter::new(file.table()?, self.fetch).skipping(self.skipped.blocks_of(file)),
+                TableIter::new(file.table_for(self.fetch)?, self.fetch)
+                    .skipping(self.skipped.blocks_of(file)),
             );
         }
         Ok(())

@@ -174,6 +174,15 @@ impl TableFile {
         Ok(self.table.get_or_init(|| table).clone())
     }
 
+    /// Like [`TableFile::table`], but fails if `fetch` forbids the wait for opening it.
+    pub(crate) fn table_for(&self, fetch: ReadPolicy) -> Result<Arc<Table>, LsmError> {
+        if fetch.may_wait() {
+            self.table()
+        } else {
+            self.table.get().cloned().ok_or_else(LsmError::would_block)
+        }
+    }
+
     /// Opens and checks the table, whether it is open already or not.
     pub(crate) fn open(&self) -> Result<Arc<Table>, LsmError> {
         let source = TableSource {
