@@ -91,6 +91,8 @@ impl NodeOptions {
 pub fn limit_engine(shares: &Shares, options: &mut EngineOptions) {
     options.lsm.cache_bytes_max = shares.cache;
     options.lsm.memtable_bytes_max = shares.memtable;
+    // Level 0 then rewrites at most twice its own size.
+    options.lsm.level_base_bytes = 2 * options.lsm.l0_compaction_files as u64 * shares.memtable;
     options.lsm.immutable_memtables_max = MEMTABLES as usize - 1;
 }
 

@@ -1,10 +1,12 @@
 //! Compaction: choosing the tables to merge ([`pick()`], a pure function) and merging them, in one
 //! part or in several concurrent parts.
 
+mod estimates;
 mod filter;
 mod pick;
 mod run;
 
+pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};
 pub(crate) use pick::{
     CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_small,

@@ -175,6 +175,10 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
 pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     inner.survey.maybe_run(inner);
     let room = space::compaction_budget(inner);
+    // The second call covers a version that was installed during the first.
+    for _ in 0..2 {
+        compaction::prepare(&inner.state().version, &inner.options);
+    }
     let mut jobs = inner.jobs.lock();
     if jobs.compactions() >= inner.options.compactions_max {
         return None;

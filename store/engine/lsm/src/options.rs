@@ -63,7 +63,8 @@ pub struct LsmOptions {
     pub levels: usize,
     /// Target size of the first non-empty level below level 0, in bytes.
     pub level_base_bytes: u64,
-    /// Ratio between the target sizes of adjacent levels.
+    /// Ratio between the target sizes of adjacent levels. The ratio of the last two is at least 8, and all
+    /// ratios grow if there are too few levels.
     pub level_multiplier: u64,
     /// Size on disk at which a compaction starts a new table, in bytes.
     pub table_bytes_max: u64,
@@ -112,7 +113,7 @@ impl Default for LsmOptions {
             open_tables_max: 512,
             levels: 7,
             level_base_bytes: 256 << 20,
-            level_multiplier: 10,
+            level_multiplier: 4,
             table_bytes_max: 64 << 20,
             l0_compaction_files: 4,
             l0_slowdown_files: 8,

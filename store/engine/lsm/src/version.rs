@@ -34,6 +34,9 @@ pub(crate) struct Version {
     levels: Vec<Level>,
     /// The bytes waiting for compaction, cached on first use because every write needs them.
     pub(crate) debt_bytes: OnceLock<u64>,
+    /// The bytes of the last level that level 0 rewrites if it goes straight there, or `None` if it
+    /// should not. Set by [`crate::compaction::prepare`].
+    pub(crate) append_cost: OnceLock<Option<u64>>,
 }
 
 impl Version {

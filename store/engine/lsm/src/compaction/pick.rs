@@ -4,10 +4,13 @@
 //! # Levels
 //!
 //! The last level holds nearly all data and has no size limit. Each level above it has a target
-//! `level_multiplier` times smaller than the next. The level at which the target falls to
+//! `level_multiplier` times smaller than the next, and at least 8 times smaller than the last.
+//! The level at which the target falls to
 //! `level_base_bytes` or less is the *base* level. Level 0 is merged into the base level, and the
 //! levels in between stay empty. The tree therefore has as few levels as its size requires, with
-//! nine tenths of the data in the last one.
+//! six sevenths of the data in the last one.
+//!
+//! Level 0 goes straight to the last level if its keys fall into gaps there, as sorted keys do.
 //!
 //! # Order of choice
 //!
@@ -19,8 +22,9 @@
 //! are merged with each other first. Moving them down would rewrite far more data than they hold,
 //! and meanwhile their number alone would cause back-pressure.
 //!
-//! When no level is over its target, tables with range tombstones or mostly deletes are moved down
-//! to free the deleted space. When no job is running, the levels above the last are drained until
+//! When no level is over its target, tables with mostly deletes are moved down to free the deleted
+//! space, and so are range tombstones that free a quarter of what that rewrites.
+//! When no job is running, the levels above the last are drained until
 //! they are small compared with it, because they may hold newer versions of its keys. The lowest
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
 //! and those due for another pass through the compaction filter.
@@ -40,9 +44,12 @@ use crate::garbage::{State, Tolerance};
 use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
 
-/// The levels above the last are drained into it, when no job is running, once they exceed
-/// `1 / LAST_LEVEL_DIVISOR` of its size.
+/// The level above the last has at most `1 / LAST_LEVEL_DIVISOR` of its size. When no job is
+/// running, the upper levels are drained if they exceed both that share and their targets.
 const LAST_LEVEL_DIVISOR: u64 = 8;
+
+/// The ratio up to which that of adjacent levels grows when there are too few levels.
+const MULTIPLIER_MAX: u64 = 16;
 
 /// A level 0 table is small if its size is at most `1 / SMALL_TABLE_DIVISOR` of a memtable.
 const SMALL_TABLE_DIVISOR: u64 = 16;
@@ -84,6 +91,8 @@ pub(crate) struct CompactionTask {
     pub(crate) range: KeyRange,
     /// Whether the single input can be moved to the next level without being rewritten.
     pub(crate) is_move: bool,
+    /// The size of the inputs that are known to stay unchanged.
+    pub(crate) spared_bytes: u64,
 }
 
 impl CompactionTask {
@@ -99,7 +108,10 @@ impl CompactionTask {
     /// Returns the estimated output size in bytes.
     pub(crate) fn output_bytes(&self) -> u64 {
         let written = self.inputs.iter().filter(|_| !self.is_move);
-        written.map(|(_, file)| file.live_bytes()).sum()
+        written
+            .map(|(_, file)| file.live_bytes())
+            .sum::<u64>()
+            .saturating_sub(self.spared_bytes)
     }
 
     /// Returns the table that the task rewrites alone in its level, if that is all it does.
@@ -117,6 +129,7 @@ impl CompactionTask {
             inputs: vec![(level, file.clone())],
             range: file.meta().range.clone(),
             is_move: false,
+            spared_bytes: 0,
         }
     }
 }
@@ -133,17 +146,21 @@ struct LevelTargets {
 fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTargets {
     let last = version.level_count() - 1;
     let largest = (1..=last).map(|level| version.level_bytes(level)).max();
-    let mut size = largest.unwrap_or(0);
-    let mut base = last;
-    while base > 1 && size > options.level_base_bytes {
-        size /= options.level_multiplier;
+    let (mut bytes, mut base) = (vec![0; last + 1], last);
+    bytes[last] = largest.unwrap_or(0);
+    let excess = bytes[last] / LAST_LEVEL_DIVISOR / options.level_base_bytes;
+    let suffices = |it: &u64| it.saturating_pow(last.saturating_sub(2) as u32) >= excess;
+    let multiplier = (options.level_multiplier..MULTIPLIER_MAX)
+        .find(suffices)
+        .unwrap_or(options.level_multiplier.max(MULTIPLIER_MAX));
+    while base > 1 && bytes[base] > options.level_base_bytes {
+        let ratio = if base == last {
+            multiplier.max(LAST_LEVEL_DIVISOR)
+        } else {
+            multiplier
+        };
+        bytes[base - 1] = (bytes[base] / ratio).max(1);
         base -= 1;
-    }
-    let mut bytes = vec![0; last + 1];
-    let mut target = size.max(1);
-    for bytes in bytes.iter_mut().skip(base) {
-        *bytes = target;
-        target = target.saturating_mul(options.level_multiplier);
     }
     bytes[last] = u64::MAX;
     // Levels above the base that still hold data (the tree has shrunk) are drained first, and
@@ -187,6 +204,10 @@ pub(crate) fn pick(
         ..compute_level_targets(version, options)
     };
     let last = version.level_count() - 1;
+    let is_delete_heavy = |file: &TableFile| {
+        file.meta().has_mostly_deletes()
+            || file.meta().range_tombstones > 0 && file.frees_enough.get() != Some(&false)
+    };
     let stale = || {
         (0..last)
             .filter(|level| {
@@ -295,6 +316,7 @@ fn pick_newest(
         range: KeyRange::hull_of(files.iter().map(|file| &file.meta().range))?,
         inputs: files.into_iter().map(|file| (0, file.clone())).collect(),
         is_move: false,
+        spared_bytes: 0,
     })
 }
 
@@ -309,8 +331,12 @@ fn pick_for_space(
     let last = version.level_count() - 1;
     let above: u64 = (0..last).map(|level| version.level_bytes(level)).sum();
     let held = version.level_bytes(last);
+    let allowed: u64 = targets.bytes[..last].iter().sum();
     // Less than a memtable of data is not worth compacting.
-    let enough = options.memtable_bytes_max.max(held / LAST_LEVEL_DIVISOR);
+    let enough = options
+        .memtable_bytes_max
+        .max(held / LAST_LEVEL_DIVISOR)
+        .max(allowed + allowed / LAST_LEVEL_DIVISOR);
     if held == 0 || above <= enough || !busy.is_empty() {
         return None;
     }
@@ -371,13 +397,6 @@ pub(crate) fn pick_garbage(
     Some(CompactionTask::rewrite(level, file))
 }
 
-/// Returns whether the table has range tombstones or mostly deletes, so that moving it down frees
-/// space.
-fn is_delete_heavy(file: &TableFile) -> bool {
-    let meta = file.meta();
-    meta.range_tombstones > 0 || meta.has_mostly_deletes()
-}
-
 fn unclaimed_tables<'a>(
     files: &'a [Arc<TableFile>],
     busy: &'a [&Reservation],
@@ -413,7 +432,24 @@ fn pick_in_level(
         if !oldest.iter().any(|file| wanted(file)) {
             return None;
         }
-        let choice = try_build_task(version, options, busy, (0, targets.base), oldest.to_vec());
+        let choice = match version.append_cost.get().copied().flatten() {
+            Some(cost) => {
+                let mut task = try_build_task(
+                    version,
+                    options,
+                    busy,
+                    (0, version.level_count() - 1),
+                    oldest.to_vec(),
+                )?;
+                let dragged: u64 = task.inputs[oldest.len()..]
+                    .iter()
+                    .map(|(_, it)| it.live_bytes())
+                    .sum();
+                task.spared_bytes = dragged.saturating_sub(cost);
+                Some(task)
+            }
+            None => try_build_task(version, options, busy, (0, targets.base), oldest.to_vec()),
+        };
         return choice.filter(|choice| choice.output_bytes() <= targets.room);
     }
     let mut candidates: Vec<(u64, u64, &Arc<TableFile>)> = unclaimed_tables(files, busy)
@@ -481,5 +517,6 @@ fn try_build_task(
         inputs,
         range,
         is_move,
+        spared_bytes: 0,
     })
 }

@@ -9,6 +9,7 @@
 //! common case in a store: a flush contains region states and the keys of a few busy regions, so
 //! its range spans all the idle ones.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -382,11 +383,12 @@ impl Compaction {
     /// Returns the edit that replaces the inputs with `added`.
     fn version_edit(&self, added: &Tables) -> VersionEdit {
         let spared = self.plan.get().map_or(&[][..], |plan| &plan.skipped_tables);
+        let spared: BTreeSet<u64> = spared.iter().map(|it| it.meta().number).collect();
         let inputs = self
             .task
             .inputs
             .iter()
-            .filter(|(_, file)| !spared.iter().any(|it| Arc::ptr_eq(it, file)));
+            .filter(|(_, it)| !spared.contains(&it.meta().number));
         VersionEdit {
             removed: inputs.map(|(_, f)| f.meta().number).collect(),
             added: added

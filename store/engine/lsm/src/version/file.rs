@@ -137,6 +137,8 @@ pub(crate) struct TableFile {
     obsolete: AtomicBool,
     pub(crate) samples: SampleCell,
     pub(crate) damage: DamageCell,
+    /// Whether the range tombstones justify a compaction. Set by [`crate::compaction::prepare`].
+    pub(crate) frees_enough: OnceLock<bool>,
 }
 
 impl TableFile {
@@ -148,6 +150,7 @@ impl TableFile {
             obsolete: AtomicBool::new(false),
             samples: SampleCell::default(),
             damage: DamageCell::default(),
+            frees_enough: OnceLock::new(),
         })
     }
 

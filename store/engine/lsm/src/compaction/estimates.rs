@@ -1,0 +1,105 @@
+//! The estimates for choosing a compaction that need to read tables. The choice itself does no I/O.
+
+use std::collections::BTreeMap;
+
+use crate::range::KeyRange;
+use crate::table::{ReadPolicy, TableIter};
+use crate::version::{TableFile, Version};
+use crate::{LsmError, LsmOptions, extent, key};
+
+/// Range tombstones are compacted early if they free `1 / FREED_DIVISOR` of the rewritten bytes.
+/// Otherwise they leave [garbage](crate::garbage).
+const FREED_DIVISOR: u64 = 4;
+
+/// Stores the missing estimates in a version and its tables. A compaction reports any read error.
+pub(crate) fn prepare(version: &Version, options: &LsmOptions) {
+    if version.append_cost.get().is_some() {
+        return;
+    }
+    let deleting = version.summaries().iter().flat_map(|it| it.deleting.iter());
+    for file in
+        deleting.filter(|it| it.meta().range_tombstones > 0 && it.frees_enough.get().is_none())
+    {
+        let is_enough = frees_enough(version, file, options).unwrap_or(true);
+        file.frees_enough.get_or_init(|| is_enough);
+    }
+    let cost = append_cost(version, options);
+    version.append_cost.get_or_init(|| cost);
+}
+
+fn frees_enough(
+    version: &Version,
+    file: &TableFile,
+    options: &LsmOptions,
+) -> Result<bool, LsmError> {
+    let (mut freed, mut touched) = (0, BTreeMap::new());
+    for range in file.table()?.tombstones().iter() {
+        for (_, other) in version.files_in(&range.start, &range.end) {
+            let meta = other.meta();
+            touched.insert(meta.number, meta.size);
+            if meta.smallest_sequence < file.meta().largest_sequence {
+                freed += extent::size_inside(other, &range.start, &range.end);
+            }
+        }
+    }
+    // A table of level 0 takes the other tables of that level along.
+    if version
+        .locate(file.meta())
+        .is_some_and(|(level, _)| level == 0)
+    {
+        let base = (1..version.level_count()).find(|it| !version.level(*it).is_empty());
+        if let Some(base) = base {
+            touched.extend(touched_by_level_zero(version, base, u64::MAX)?);
+        }
+    }
+    Ok(touched.values().sum::<u64>()
+        <= options
+            .memtable_bytes_max
+            .max(freed.saturating_mul(FREED_DIVISOR)))
+}
+
+/// See [`Version::append_cost`].
+fn append_cost(version: &Version, options: &LsmOptions) -> Option<u64> {
+    let (last, newest) = (version.level_count() - 1, &version.summaries()[0]);
+    let hull = KeyRange::hull_of(newest.files.iter().map(|it| &it.meta().range))?;
+    if newest.bytes < options.memtable_bytes_max / 2
+        || !newest.deleting.is_empty()
+        || (1..last).any(|it| version.overlaps(it, &hull))
+    {
+        return None;
+    }
+    let cost = touched_by_level_zero(version, last, newest.bytes)
+        .ok()?
+        .values()
+        .sum();
+    (cost <= newest.bytes).then_some(cost)
+}
+
+/// Returns the numbers and sizes of the tables of a sorted level into whose range a key of level 0
+/// falls. Stops once they exceed `bytes_max`.
+fn touched_by_level_zero(
+    version: &Version,
+    level: usize,
+    bytes_max: u64,
+) -> Result<BTreeMap<u64, u64>, LsmError> {
+    let (mut touched, mut bytes) = (BTreeMap::new(), 0);
+    for file in version.level(0) {
+        let mut keys = TableIter::new(file.table()?, ReadPolicy::ReadOnce);
+        let mut rest = version.overlapping(level, &file.meta().range);
+        while let [next, later @ ..] = rest
+            && bytes <= bytes_max
+        {
+            let meta = next.meta();
+            keys.seek(&key::encode_seek(&meta.range.start, key::SEQUENCE_MAX))?;
+            if !keys.valid() {
+                break;
+            }
+            let user = key::user_key(keys.key());
+            if meta.range.contains(user) && touched.insert(meta.number, meta.size).is_none() {
+                bytes += meta.size;
+            }
+            rest = &later[later.partition_point(|it| it.meta().range.ends_before(user))..];
+        }
+    }
+    Ok(touched)
+}
