@@ -8,18 +8,24 @@
 //! The rewrite of one table also drops the entries that newer tables hide, and turns a rejected entry
 //! into a delete if it hides another.
 
+mod cuts;
+
 use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
 
 use crate::garbage::Overlaps;
-use crate::iter::Merge;
+use crate::iter::{LevelIter, Merge};
 use crate::key::{self, Kind};
 use crate::table::{TableSettings, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, table_path};
 use crate::{CompactionFilter, LsmError};
+use cuts::Cut;
+
+pub(crate) use cuts::Alignment;
+pub use cuts::Boundaries;
 
 /// Bytes written between two progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 << 10;
@@ -41,6 +47,7 @@ pub(crate) struct OutputOptions<'a> {
     pub(crate) largest_sequence_min: u64,
     /// Size at which a new table is started, in bytes. Tables are always split between two keys.
     pub(crate) bytes_max: u64,
+    pub(crate) alignment: Alignment<'a>,
     /// The range tombstones to apply to the entries.
     pub(crate) covering: &'a Fragments,
     /// The range tombstones to write to the output tables.
@@ -67,6 +74,7 @@ pub(crate) fn build_tables(
         inner,
         output,
         open: None,
+        cut: Cut::default(),
         table_start: output.start.map(<[u8]>::to_vec),
         created: Vec::new(),
         finished: Vec::new(),
@@ -90,6 +98,7 @@ struct Builder<'a> {
     inner: &'a Arc<Inner>,
     output: &'a OutputOptions<'a>,
     open: Option<(u64, TableWriter)>,
+    cut: Cut,
     /// The user key at which the last table ended; initially the start of the output range.
     table_start: Option<Vec<u8>>,
     /// Numbers of all files created.
@@ -120,6 +129,11 @@ impl Builder<'_> {
             let last_user = last_user.get_or_insert_default();
             last_user.clear();
             last_user.extend_from_slice(user);
+            if let Some((_, writer)) = &mut self.open
+                && let Some(block) = merge.level().and_then(LevelIter::entered_block)
+            {
+                writer.expect_block(block)?;
+            }
             self.add_if_needed(internal, &merge.value(), others)?;
             merge.step()?;
         }
@@ -178,7 +192,14 @@ impl Builder<'_> {
     }
 
     fn add(&mut self, internal: &[u8], value: &[u8]) -> Result<(), LsmError> {
-        let full = |writer: &TableWriter| writer.size() >= self.output.bytes_max;
+        let mut full = |writer: &TableWriter| {
+            self.cut.is_due(
+                self.output.alignment,
+                (writer.size(), self.output.bytes_max),
+                key::user_key(writer.last_key()),
+                key::user_key(internal),
+            )
+        };
         if let Some((number, writer)) = self.open.take_if(|(_, writer)| full(writer)) {
             let user = key::user_key(internal).to_vec();
             let tombstones = self
@@ -187,6 +208,7 @@ impl Builder<'_> {
                 .clip(self.table_start.as_deref(), Some(&user));
             self.finish(number, writer, &tombstones)?;
             self.table_start = Some(user);
+            self.cut = Cut::default();
         }
         let (number, mut writer) = self.take_or_create_writer()?;
         writer.add(internal, value)?;

@@ -16,7 +16,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::build::{OtherTables, OutputOptions, build_tables};
+use crate::build::{Alignment, OtherTables, OutputOptions, build_tables};
 use crate::compaction::Reservation;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
@@ -81,6 +81,7 @@ pub(crate) fn run(
         largest_sequence_min: 0,
         settings: TableSettings::new(&inner.options, false),
         bytes_max: u64::MAX,
+        alignment: Alignment::None,
         covering: &tombstones,
         kept: &covered.kept,
         filter: None,

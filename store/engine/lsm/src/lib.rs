@@ -82,6 +82,7 @@ mod removal;
 pub mod fuzzing;
 
 pub use batch::{AppliedChange, Operation, OriginId, WriteBatch};
+pub use build::Boundaries;
 pub use changes::Changes;
 pub use compaction::{CompactionFilter, DeadlineState};
 pub use damage::DamagedTable;

@@ -112,6 +112,7 @@ pub(crate) fn open(
         jobs: Mutex::new(Jobs::default()),
         changed: Condvar::new(),
         failure: OnceLock::new(),
+        boundaries: OnceLock::new(),
         counters: Counters::default(),
         stalls: StallTimer::default(),
         rate_limiter: RateLimiter::default(),

@@ -39,7 +39,9 @@ use crate::statistics::{self, Counters, Statistics};
 use crate::version::{
     FileContext, Manifest, ManifestState, TableFile, Version, VersionEdit, manifest_name,
 };
-use crate::{Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep};
+use crate::{
+    Boundaries, Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep,
+};
 
 pub(crate) use write::Writer;
 
@@ -78,6 +80,7 @@ pub(crate) struct Inner {
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) space: SpaceTracker,
     pub(crate) survey: Survey,
+    pub(crate) boundaries: OnceLock<Box<dyn Boundaries>>,
     /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
 }
@@ -330,6 +333,12 @@ impl Lsm {
             file.open().and_then(|table| table.verify())
         });
         results.filter_map(Result::err).collect()
+    }
+
+    /// Makes tables of the last level end at these boundaries, so that dropping a range removes
+    /// whole files. Only the first call has an effect.
+    pub fn align_tables(&self, boundaries: Box<dyn Boundaries>) {
+        self.inner.boundaries.get_or_init(|| boundaries);
     }
 
     /// Sets the size of the block cache in bytes, and evicts the blocks that no longer fit.

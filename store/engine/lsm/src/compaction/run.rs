@@ -18,7 +18,7 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 
 use crate::LsmError;
-use crate::build::{OtherTables, OutputOptions, build_tables};
+use crate::build::{Alignment, OtherTables, OutputOptions, build_tables};
 use crate::compaction::CompactionTask;
 use crate::damage::SkippedGaps;
 use crate::extent;
@@ -254,6 +254,14 @@ impl Compaction {
         Ok(!any_has_data_in(upper.map(|(_, file)| file), &meta.range)?)
     }
 
+    fn alignment<'a>(&'a self, inner: &'a Inner) -> Alignment<'a> {
+        match (self.levels_below().next(), inner.boundaries.get()) {
+            (Some(next), _) => Alignment::Tables(self.version.level(next)),
+            (None, Some(ranges)) => Alignment::Ranges(ranges.as_ref()),
+            (None, None) => Alignment::None,
+        }
+    }
+
     /// Returns the levels below the output level.
     fn levels_below(&self) -> Range<usize> {
         self.task.to + 1..self.version.level_count()
@@ -275,14 +283,8 @@ impl Compaction {
         Some(progress.next - 1)
     }
 
-    /// Merges the inputs within one part's key range.
-    fn build(
-        &self,
-        inner: &Arc<Inner>,
-        plan: &Plan,
-        part: usize,
-        pause: &mut dyn FnMut(Duration),
-    ) -> Result<(JobReport, Tables), LsmError> {
+    /// Returns the inputs that overlap one part's key range.
+    fn sources(&self, plan: &Plan, part: usize) -> Vec<Source> {
         let (start, end) = plan.bounds(part);
         let mut sources = Vec::new();
         let mut sorted_run = Vec::new();
@@ -305,6 +307,19 @@ impl Compaction {
             ReadPolicy::ReadOnce,
         )));
         plan.gaps.apply_to(&mut sources);
+        sources
+    }
+
+    /// Merges the inputs within one part's key range.
+    fn build(
+        &self,
+        inner: &Arc<Inner>,
+        plan: &Plan,
+        part: usize,
+        pause: &mut dyn FnMut(Duration),
+    ) -> Result<(JobReport, Tables), LsmError> {
+        let (start, end) = plan.bounds(part);
+
         let rewritten = self.task.rewritten();
         let output = OutputOptions {
             largest_sequence_min: rewritten.map_or(0, |it| it.meta().largest_sequence),
@@ -314,6 +329,7 @@ impl Compaction {
                 0 => u64::MAX,
                 _ => inner.options.table_bytes_max,
             },
+            alignment: self.alignment(inner),
             covering: &plan.tombstones,
             kept: &plan.kept,
             filter: inner.options.compaction_filter.as_deref(),
@@ -338,7 +354,7 @@ impl Compaction {
             OtherTables::NothingBelow(&nothing_below),
             OtherTables::Lookups,
         );
-        let merge = &mut Merge::new(sources);
+        let merge = &mut Merge::new(self.sources(plan, part));
         let tables = build_tables(inner, merge, &output, others, &mut wrote)?;
         // Estimate the bytes read by assuming that all parts are equal in size.
         let bytes: u64 = plan.inputs.iter().map(|(_, file)| file.meta().size).sum();

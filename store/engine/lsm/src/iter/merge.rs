@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::source::{Source, Step};
+use super::source::{LevelIter, Source, Step};
 use crate::LsmError;
 use crate::key;
 
@@ -43,6 +43,14 @@ impl Merge {
     pub(crate) fn value(&self) -> Bytes {
         let top = self.heap.first();
         top.map_or_else(Bytes::new, |&top| self.sources[top].value())
+    }
+
+    /// Returns the source of the current entry, unless that is in memory.
+    pub(crate) fn level(&self) -> Option<&LevelIter> {
+        match &self.sources[*self.heap.first()?] {
+            Source::Level(iter) => Some(iter),
+            _ => None,
+        }
     }
 
     pub(crate) fn first(&mut self) -> Result<(), LsmError> {

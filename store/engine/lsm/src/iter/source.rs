@@ -10,7 +10,7 @@ use crate::damage::SkippedGaps;
 use crate::key;
 use crate::salvage::Losses;
 use crate::skiplist;
-use crate::table::{ReadPolicy, TableIter};
+use crate::table::{Block, ReadPolicy, TableIter};
 use crate::version::TableFile;
 
 /// A bidirectional iterator over a sorted run of internal keys.
@@ -214,6 +214,11 @@ impl LevelIter {
                 self.skip_backward()
             }
         }
+    }
+
+    /// Returns the current block if this is its first entry and it can be copied.
+    pub(crate) fn entered_block(&self) -> Option<&Arc<Block>> {
+        self.table.as_ref()?.entered_block()
     }
 
     fn files(&self) -> &[Arc<TableFile>] {

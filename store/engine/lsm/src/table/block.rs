@@ -93,6 +93,8 @@ pub(crate) struct Block {
     /// The offset at which the entries end and the restart offsets begin.
     entries_end: usize,
     restart_count: usize,
+    /// The block as zstd compressed it, if a compaction may copy it.
+    pub(super) compressed: Option<Bytes>,
 }
 
 impl Block {
@@ -114,11 +116,16 @@ impl Block {
             bytes,
             entries_end,
             restart_count,
+            compressed: None,
         })
     }
 
     pub(crate) fn size(&self) -> usize {
         self.bytes.len()
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     fn restart(&self, index: usize) -> Result<usize, Malformed> {
@@ -216,6 +223,11 @@ impl BlockIter {
 
     pub(crate) fn value(&self) -> Bytes {
         self.block.bytes.slice(self.value.clone())
+    }
+
+    /// Returns the block if the iterator is at its first entry and it can be copied.
+    pub(super) fn entered_block(&self) -> Option<&Arc<Block>> {
+        (self.offset == 0 && self.block.compressed.is_some()).then_some(&self.block)
     }
 
     pub(crate) fn value_slice(&self) -> &[u8] {

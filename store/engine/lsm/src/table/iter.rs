@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::block::BlockIter;
+use super::block::{Block, BlockIter};
 use super::format::Handle;
 use super::read_ahead::ReadAhead;
 use super::reader::{ReadPolicy, Table};
@@ -70,6 +70,11 @@ impl TableIter {
     pub(crate) fn value(&self) -> Bytes {
         let data = self.data.as_ref();
         data.map_or_else(Bytes::new, |data| data.iter.value())
+    }
+
+    /// Returns the current block if this is its first entry and it can be copied.
+    pub(crate) fn entered_block(&self) -> Option<&Arc<Block>> {
+        self.data.as_ref()?.iter.entered_block()
     }
 
     pub(crate) fn seek(&mut self, target: &[u8]) -> Result<(), LsmError> {

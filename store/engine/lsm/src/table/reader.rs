@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tinykv_env::{Env, is_unreadable};
 
 use super::block::{Block, BlockIter};
+use super::compress::Codec;
 use super::filter::{self, Filter};
 use super::format::{
     self, BLOCK_TRAILER_BYTES, FOOTER_BYTES, FORMAT_VERSION, Footer, FooterError, Handle,
@@ -389,8 +390,12 @@ impl Table {
         let Some(framed) = self.read_uncached(handle, fetch, ahead)? else {
             return Ok(None);
         };
-        let block =
+        let len = handle.len as usize;
+        let compressed = (fetch == ReadPolicy::ReadOnce && framed[len] == Codec::Zstd as u8)
+            .then(|| framed.slice(..len));
+        let mut block =
             Block::parse(self.unframe(framed, handle)?).map_err(|m| self.corrupt(handle, m))?;
+        block.compressed = compressed;
         let block = Arc::new(block);
         if fetch.fills_cache() {
             self.cache

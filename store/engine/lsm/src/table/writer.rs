@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::{Env, FileHandle};
 
-use super::block::BlockBuilder;
+use super::block::{Block, BlockBuilder};
 use super::compress::{Codec, Compressor};
 use super::filter;
 use super::format::{self, BLOCK_TRAILER_BYTES, Footer, Handle, Properties};
@@ -74,6 +74,8 @@ pub(crate) struct TableWriter {
     /// The file offset at which the buffer starts.
     buffer_offset: u64,
     data: BlockBuilder,
+    /// The block of another table that `data` may turn out to equal.
+    expected: Option<Arc<Block>>,
     index: BlockBuilder,
     top: BlockBuilder,
     /// Hashes of the user keys of this partition, or of their prefixes.
@@ -106,6 +108,7 @@ impl TableWriter {
             data: BlockBuilder::new(settings.block_restart_interval),
             index: BlockBuilder::new(INDEX_RESTART_INTERVAL),
             top: BlockBuilder::new(1),
+            expected: None,
             hashes: Vec::new(),
             last_key: Vec::new(),
             properties: Properties {
@@ -133,6 +136,18 @@ impl TableWriter {
     /// Raises the table's largest sequence number, which orders level 0.
     pub(crate) fn raise_largest_sequence(&mut self, sequence: u64) {
         self.properties.largest_sequence = self.properties.largest_sequence.max(sequence);
+    }
+
+    /// Announces that the next entries come from `block`. If exactly those follow, its compressed
+    /// form is copied.
+    pub(crate) fn expect_block(&mut self, block: &Arc<Block>) -> Result<(), LsmError> {
+        if self.settings.compression == Compression::Zstd
+            && (self.data.is_empty() || self.data.size() >= self.settings.block_bytes / 2)
+        {
+            self.end_block()?;
+            self.expected = Some(Arc::clone(block));
+        }
+        Ok(())
     }
 
     /// Appends an entry, which must sort after all earlier ones.
@@ -249,7 +264,11 @@ impl TableWriter {
             return Ok(());
         }
         let block = self.data.finish();
-        let handle = self.append(&block, self.settings.compression)?;
+        let same = self.expected.take().filter(|it| it.bytes() == block);
+        let handle = match same.as_ref().and_then(|it| it.compressed.as_ref()) {
+            Some(compressed) => self.append_encoded((Codec::Zstd, compressed))?,
+            None => self.append(&block, self.settings.compression)?,
+        };
         let mut value = Vec::new();
         handle.encode_into(&mut value);
         self.index.add(&self.last_key, &value);
@@ -278,12 +297,16 @@ impl TableWriter {
     }
 
     fn append(&mut self, block: &[u8], compression: Compression) -> Result<Handle, LsmError> {
-        let offset = self.offset();
         let compressed = self.compressor.compress(block, compression);
         let body = match &compressed {
             Some((codec, bytes)) => (*codec, bytes.as_slice()),
             None => (Codec::Stored, block),
         };
+        self.append_encoded(body)
+    }
+
+    fn append_encoded(&mut self, body: (Codec, &[u8])) -> Result<Handle, LsmError> {
+        let offset = self.offset();
         let len = format::frame_into(&mut self.buffer, body, self.salt, offset);
         assert_eq!(
             self.offset(),

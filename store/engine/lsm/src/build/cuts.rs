@@ -1,0 +1,61 @@
+//! Chooses the keys at which a compaction ends one table and begins the next.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::version::TableFile;
+
+/// A table of the last level may end at a boundary from `1 / BOUNDARY_DIVISOR` of the full size.
+const BOUNDARY_DIVISOR: u64 = 8;
+
+/// The ranges that a caller moves or drops as a whole, such as regions. They are only hints.
+///
+/// Keys with different first bytes always count as being in different ranges.
+pub trait Boundaries: Debug + Send + Sync {
+    /// Returns the exclusive end of the range that contains `key`, if it is known.
+    fn end_of(&self, key: &[u8]) -> Option<Bytes>;
+}
+
+/// The keys at which tables should end before they are full.
+#[derive(Clone, Copy)]
+pub(crate) enum Alignment<'a> {
+    None,
+    /// The starts of the next level's tables, so that fewer of those overlap two tables.
+    Tables(&'a [Arc<TableFile>]),
+    Ranges(&'a dyn Boundaries),
+}
+
+/// The search for the end of one table.
+#[derive(Default)]
+pub(super) struct Cut {
+    /// Whether the table is large enough to end early.
+    is_chosen: bool,
+    end: Option<Bytes>,
+}
+
+impl Cut {
+    /// Returns whether a table of `bytes` should end between the user keys `last` and `next`.
+    pub(super) fn is_due(
+        &mut self,
+        alignment: Alignment<'_>,
+        (bytes, bytes_max): (u64, u64),
+        last: &[u8],
+        next: &[u8],
+    ) -> bool {
+        match alignment {
+            Alignment::Ranges(_) if last.first() != next.first() => return true,
+            _ if self.is_chosen => {}
+            Alignment::Ranges(ranges) if bytes >= bytes_max / BOUNDARY_DIVISOR => {
+                (self.is_chosen, self.end) = (true, ranges.end_of(last))
+            }
+            Alignment::Tables(below) if bytes >= bytes_max / 2 => {
+                let later = below.get(below.partition_point(|it| it.meta().range.start <= last));
+                (self.is_chosen, self.end) = (true, later.map(|it| it.meta().range.start.clone()));
+            }
+            _ => {}
+        }
+        bytes >= bytes_max || self.end.as_ref().is_some_and(|end| *end <= next)
+    }
+}
