@@ -6,7 +6,8 @@
 //! ingested table may be placed in any level with no older overlapping data above it, even below
 //! those tombstones.
 
-use std::collections::BTreeSet;
+mod placement;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,13 +15,12 @@ use bytes::Bytes;
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::compaction::Reservation;
-use crate::job::RangeClaim;
 use crate::range::KeyRange;
 use crate::table::{Table, TableSettings, TableSource, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::{FileMeta, TableFile, Version, VersionEdit, table_path};
+use crate::version::{FileMeta, TableFile, VersionEdit, table_path};
+use placement::IngestPlan;
 
 /// Key ranges to drop and tables to ingest, atomically.
 #[derive(Clone, Debug, Default)]
@@ -33,17 +33,6 @@ pub struct Ingest {
     pub files: Vec<PathBuf>,
     /// The applied index to set in the same step.
     pub applied: Option<(OriginId, u64)>,
-}
-
-/// The planned changes of an ingest to the levels.
-struct IngestPlan {
-    /// The tables to remove.
-    removed: BTreeSet<u64>,
-    /// The dropped ranges that overlap remaining tables, and so need range tombstones.
-    masked: Vec<KeyRange>,
-    /// The level of each ingested table.
-    levels: Vec<usize>,
-    _claims: Vec<RangeClaim>,
 }
 
 /// A guard that stops merges within level 0 from overtaking an ingest's tables before they are
@@ -87,7 +76,7 @@ pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
         .collect();
     let origin = ingest.applied.map(|(origin, _)| origin);
     flush_overlapping(inner, &ranges, origin)?;
-    let placement = plan_placement(inner, &drops, &tables);
+    let placement = placement::plan(inner, &drops, &ranges[drops.len()..]);
     let _pending = IngestGuard::new(inner);
     let sequences = inner.reserve_for_ingest(ingest.applied)?;
     let mut created = Vec::new();
@@ -198,75 +187,6 @@ fn flush_overlapping(
     } else {
         Ok(())
     }
-}
-
-/// Chooses the tables to remove and the levels of the new ones, and claims the ranges to exclude
-/// compactions.
-fn plan_placement(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> IngestPlan {
-    let mut jobs = inner.jobs.lock();
-    let version = inner.state().version.clone();
-    let busy = jobs.reservations();
-    let removed: BTreeSet<u64> = version
-        .files()
-        .map(|(_, file)| file.meta())
-        .filter(|meta| drops.iter().any(|drop| drop.covers(&meta.range)))
-        .map(|meta| meta.number)
-        .filter(|number| !busy.iter().any(|b| b.files.contains(number)))
-        .collect();
-    let stays = |file: &TableFile| !removed.contains(&file.meta().number);
-    let masked = drops
-        .iter()
-        .filter(|drop| {
-            let mut files = version.files();
-            files.any(|(_, file)| stays(file) && file.meta().range.overlaps(drop))
-        })
-        .cloned()
-        .collect();
-    let levels = tables
-        .iter()
-        .map(|table| {
-            let range = range_of(table);
-            if busy.iter().any(|b| b.range.overlaps(&range)) {
-                return 0;
-            }
-            deepest_free_level(&version, &range, &stays)
-        })
-        .collect();
-    let deepest = version.level_count() - 1;
-    let mut claims = Vec::new();
-    for range in drops
-        .iter()
-        .cloned()
-        .chain(tables.iter().map(|t| range_of(t)))
-    {
-        let busy = Reservation {
-            levels: (0, deepest),
-            range,
-            files: removed.clone(),
-            output_bytes: 0,
-        };
-        claims.push(jobs.claim(inner, busy));
-    }
-    IngestPlan {
-        removed,
-        masked,
-        levels,
-        _claims: claims,
-    }
-}
-
-/// Returns the deepest level such that no table in it or above it overlaps the range.
-fn deepest_free_level(
-    version: &Version,
-    range: &KeyRange,
-    stays: &impl Fn(&TableFile) -> bool,
-) -> usize {
-    let occupied = |level: usize| {
-        let mut files = version.level(level).iter();
-        files.any(|file| stays(file) && file.meta().range.overlaps(range))
-    };
-    let first = (0..version.level_count()).find(|&level| occupied(level));
-    first.unwrap_or(version.level_count()).saturating_sub(1)
 }
 
 /// Links the tables into the tree and writes the range tombstones.
