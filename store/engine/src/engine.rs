@@ -134,6 +134,17 @@ impl Engine {
         snapshot: EntryId,
         ingest: &Ingest,
     ) -> Result<(), EngineError> {
+        self.install_over(group, snapshot, &[], ingest)
+    }
+
+    /// Like [`Engine::install`], with the copied tables of [`Lsm::ingest_over`].
+    pub fn install_over(
+        &self,
+        group: GroupId,
+        snapshot: EntryId,
+        copies: &[PathBuf],
+        ingest: &Ingest,
+    ) -> Result<(), EngineError> {
         let origin = OriginId(group.0);
         assert_eq!(
             ingest.applied,
@@ -148,7 +159,7 @@ impl Engine {
         if self.flushed(group) >= snapshot.index {
             return Ok(());
         }
-        Ok(self.shared.lsm.ingest(ingest)?)
+        Ok(self.shared.lsm.ingest_over(copies, ingest)?)
     }
 
     /// Returns the group's flushed applied index, which survives a crash. This store never needs

@@ -1,6 +1,7 @@
 //! Ingests finished tables and drops key ranges, in one version edit.
 //!
-//! All ingested entries get one sequence number, and the dropped ranges get the preceding one. The
+//! The dropped ranges, the tables copied from another tree, and the other tables get three ascending
+//! sequence numbers. The
 //! edit removes tables that are entirely inside a dropped range. Tables that partly overlap one are
 //! masked by a table of range tombstones. Visibility depends only on sequence numbers, so an
 //! ingested table may be placed in any level with no older overlapping data above it, even below
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
 use crate::range::KeyRange;
-use crate::table::{Table, TableSettings, TableSource, TableWriter};
+use crate::table::{Properties, Table, TableSettings, TableSource, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, TableFile, VersionEdit, table_path};
@@ -64,11 +65,14 @@ impl Drop for IngestGuard<'_> {
 }
 
 /// Runs an ingest. The caller must not write to its ranges concurrently.
-pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
+pub(crate) fn run(inner: &Arc<Inner>, copies: &[PathBuf], ingest: &Ingest) -> Result<(), LsmError> {
     inner.check_not_failed()?;
     inner.repair_manifest()?;
     let drops = drop_ranges(ingest)?;
-    let tables = open_tables(inner, ingest)?;
+    let mut tables = open_tables(inner, copies, Properties::is_copyable)?;
+    tables.extend(open_tables(inner, &ingest.files, |it| {
+        it.external && it.entries > 0
+    })?);
     let ranges: Vec<KeyRange> = drops
         .iter()
         .cloned()
@@ -80,7 +84,13 @@ pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
     let _pending = IngestGuard::new(inner);
     let sequences = inner.reserve_for_ingest(ingest.applied)?;
     let mut created = Vec::new();
-    let built = build(inner, &tables, &placement, sequences, &mut created);
+    let built = build(
+        inner,
+        (&tables, copies.len()),
+        &placement,
+        sequences,
+        &mut created,
+    );
     let added = match built {
         Ok(added) => added,
         Err(error) => {
@@ -120,9 +130,13 @@ fn drop_ranges(ingest: &Ingest) -> Result<Vec<KeyRange>, LsmError> {
 }
 
 /// Opens, verifies and sorts the tables.
-fn open_tables(inner: &Arc<Inner>, ingest: &Ingest) -> Result<Vec<Arc<Table>>, LsmError> {
+fn open_tables(
+    inner: &Arc<Inner>,
+    paths: &[PathBuf],
+    is_valid: fn(&Properties) -> bool,
+) -> Result<Vec<Arc<Table>>, LsmError> {
     let mut tables = Vec::new();
-    for path in &ingest.files {
+    for path in paths {
         let source = TableSource {
             path: path.clone(),
             number: inner.new_file_number(),
@@ -132,7 +146,7 @@ fn open_tables(inner: &Arc<Inner>, ingest: &Ingest) -> Result<Vec<Arc<Table>>, L
         };
         let table = Table::open(&inner.context.env, source, &inner.context.cache)?;
         let table = Arc::new(table);
-        if !table.properties().external || table.properties().entries == 0 {
+        if !is_valid(table.properties()) {
             let reason = format!("{}: not a table made for ingest", path.display());
             return Err(LsmError::invalid(reason));
         }
@@ -189,10 +203,10 @@ fn flush_overlapping(
     }
 }
 
-/// Links the tables into the tree and writes the range tombstones.
+/// Links the tables into the tree and writes the range tombstones. The first `copies` are older.
 fn build(
     inner: &Arc<Inner>,
-    tables: &[Arc<Table>],
+    (tables, copies): (&[Arc<Table>], usize),
     placement: &IngestPlan,
     (drop_sequence, sequence): (u64, u64),
     created: &mut Vec<u64>,
@@ -214,13 +228,13 @@ fn build(
         let meta = FileMeta::new(number, &writer.finish(&tombstones)?);
         added.push((0, TableFile::new(meta, context)));
     }
-    for (table, &level) in tables.iter().zip(&placement.levels) {
+    for (at, (table, &level)) in tables.iter().zip(&placement.levels).enumerate() {
         let number = inner.new_file_number();
         let path = table_path(&context.dir, number);
         context.env.hard_link(table.path(), &path)?;
         created.push(number);
         let meta = FileMeta::from_parts(number, table.size(), table.tag(), table.properties())
-            .ingested(sequence);
+            .ingested(sequence - u64::from(at < copies));
         added.push((level, TableFile::new(meta, context)));
     }
     if !added.is_empty() {

@@ -61,6 +61,8 @@ pub struct Iter {
     upper: Bytes,
     /// If set, only keys of this length are returned.
     key_len: Option<usize>,
+    /// Whether forward iteration also stops at deletes.
+    shows_deletes: bool,
     position: Position,
     key: Vec<u8>,
     value: Bytes,
@@ -87,6 +89,7 @@ impl Iter {
             lower: Bytes::copy_from_slice(lower),
             upper: Bytes::copy_from_slice(upper),
             key_len: None,
+            shows_deletes: false,
             position: Position::Start,
             key: Vec::new(),
             value: Bytes::new(),
@@ -103,6 +106,18 @@ impl Iter {
     /// Hides versions that lost data may have replaced.
     pub(crate) fn salvaging(self, losses: Option<Losses>) -> Iter {
         Iter { losses, ..self }
+    }
+
+    pub(crate) fn with_deletes(self) -> Iter {
+        Iter {
+            shows_deletes: true,
+            ..self
+        }
+    }
+
+    /// Returns whether a forward iterator is at a delete.
+    pub(crate) fn is_at_delete(&self) -> bool {
+        key::kind(self.merge.key()) == Some(Kind::Delete)
     }
 
     /// Restricts the iterator to keys of this length.
@@ -324,7 +339,7 @@ impl Iter {
 
     /// Returns whether this version of `self.key` is a visible value.
     fn is_visible(&self, sequence: u64, kind: u8) -> bool {
-        kind == Kind::Put as u8
+        (kind != Kind::Delete as u8 || self.shows_deletes)
             && self.key_len.is_none_or(|len| len == self.key.len())
             && self.tombstones.covering_sequence(&self.key, self.sequence) < sequence
             && !(self.losses.as_ref()).is_some_and(|losses| losses.may_shadow(&self.key, sequence))

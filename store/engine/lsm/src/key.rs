@@ -102,6 +102,10 @@ pub(crate) fn sequence(internal: &[u8]) -> u64 {
     split_trailer(internal).map_or(0, |(sequence, _)| sequence)
 }
 
+pub(crate) fn kind(internal: &[u8]) -> Option<Kind> {
+    Kind::from_byte(!*internal.last()?)
+}
+
 /// Compares two internal keys.
 #[inline]
 pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {

@@ -98,7 +98,7 @@ pub use options::{Compression, FilterKind, LsmOptions};
 pub use prefix::PrefixRule;
 pub use pressure::{Pressure, PressureCause};
 pub use salvage::{Loss, Losses};
-pub use snapshot::{Cached, Snapshot};
+pub use snapshot::{Cached, Export, ExportedChange, ExportedTable, Snapshot};
 pub use sst_writer::{SstSummary, SstWriter};
 pub use statistics::{LevelStatistics, Statistics};
 pub use table_image::TableImage;

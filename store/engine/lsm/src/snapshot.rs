@@ -5,6 +5,7 @@
 //! entries. A snapshot holds its own references to its files, so the tree does not need to track
 //! snapshots.
 
+mod export;
 mod lookup;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
 use crate::version::{Level, TableFile, Version, positions_in};
 
+pub use export::{Export, ExportedChange, ExportedTable};
 pub use lookup::Cached;
 
 /// Selects the tables whose keys an iterator reads.

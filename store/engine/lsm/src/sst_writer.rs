@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::Env;
 
+use crate::cache::BlockCache;
 use crate::key::{self, Kind};
-use crate::table::{TableSettings, TableWriter};
+use crate::table::{Properties, Table, TableSettings, TableSource, TableWriter};
 use crate::tombstone::Fragments;
 use crate::{LsmError, LsmOptions};
 
@@ -32,6 +33,33 @@ pub struct SstSummary {
     pub smallest: Bytes,
     /// The last key.
     pub largest: Bytes,
+}
+
+impl SstSummary {
+    /// Reads the summary of a table's file, and verifies the checksums of all its blocks.
+    pub fn read(env: &Arc<dyn Env>, path: &Path) -> Result<SstSummary, LsmError> {
+        let source = TableSource {
+            path: path.to_owned(),
+            number: 0,
+            tag: None,
+            size: None,
+            sequence: None,
+        };
+        let table = Table::open(env, source, &Arc::new(BlockCache::new(0, 0)))?;
+        table.check()?;
+        let Properties {
+            entries,
+            smallest,
+            largest,
+            ..
+        } = table.properties().clone();
+        Ok(SstSummary {
+            bytes: table.size(),
+            entries,
+            smallest,
+            largest,
+        })
+    }
 }
 
 impl SstWriter {
@@ -59,7 +87,14 @@ impl SstWriter {
     /// # Errors
     /// Returns `InvalidInput` if the key is out of order, or if the key or value is too long.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), LsmError> {
-        add_external(&mut self.writer, key, value)?;
+        add_external(&mut self.writer, key, Some(value))?;
+        self.entries += 1;
+        Ok(())
+    }
+
+    /// Like [`SstWriter::add`], but removes the key from the copies of [`Lsm::ingest_over`](crate::Lsm::ingest_over).
+    pub fn delete(&mut self, key: &[u8]) -> Result<(), LsmError> {
+        add_external(&mut self.writer, key, None)?;
         self.entries += 1;
         Ok(())
     }
@@ -92,15 +127,16 @@ impl SstWriter {
     }
 }
 
-/// Adds a key and its value to a table that is written outside a tree.
+/// Adds a key and its value, or a delete, to a table that is written outside a tree.
 pub(crate) fn add_external(
     writer: &mut TableWriter,
     key: &[u8],
-    value: &[u8],
+    value: Option<&[u8]>,
 ) -> Result<(), LsmError> {
     if !writer.last_key().is_empty() && key <= key::user_key(writer.last_key()) {
         return Err(LsmError::invalid("keys of a table must be ascending"));
     }
+    let (kind, value) = value.map_or((Kind::Delete, &[][..]), |it| (Kind::Put, it));
     key::check_lengths(key.len(), value.len())?;
-    writer.add(&key::encode(key, 0, Kind::Put), value)
+    writer.add(&key::encode(key, 0, kind), value)
 }

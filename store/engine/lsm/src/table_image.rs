@@ -50,7 +50,7 @@ impl TableImage {
         options.validate()?;
         let mut writer = TableWriter::in_memory(TableSettings::new(options, true), salt, true);
         for (key, value) in pairs {
-            add_external(&mut writer, key.as_ref(), value.as_ref())?;
+            add_external(&mut writer, key.as_ref(), Some(value.as_ref()))?;
         }
         TableImage::parse(writer.into_bytes()?)
     }

@@ -13,7 +13,7 @@ mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tinykv_sync::atomic::{AtomicU64, Ordering};
@@ -274,7 +274,14 @@ impl Lsm {
     /// Returns `InvalidInput` if tables overlap or are not from [`SstWriter`](crate::SstWriter),
     /// and `Corruption` if one fails verification. In both cases nothing is changed.
     pub fn ingest(&self, ingest: &Ingest) -> Result<(), LsmError> {
-        self.inner.record_if_fatal(ingest::run(&self.inner, ingest))
+        self.ingest_over(&[], ingest)
+    }
+
+    /// Like [`Lsm::ingest`], but also takes disjoint copies of [exported](Snapshot::export) tables.
+    /// They are older than `ingest.files`, which may overlap them.
+    pub fn ingest_over(&self, copies: &[PathBuf], ingest: &Ingest) -> Result<(), LsmError> {
+        self.inner
+            .record_if_fatal(ingest::run(&self.inner, copies, ingest))
     }
 
     /// Copies the tree, including all earlier writes, into a new or empty directory on the same

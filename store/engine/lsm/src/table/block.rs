@@ -278,31 +278,17 @@ impl BlockIter {
         Ok(())
     }
 
-    /// Moves to the first entry at or after `target`, comparing keys as they are stored.
+    /// Moves to the first entry at or after `target`, which is in the stored form.
     pub(crate) fn seek(&mut self, target: &[u8]) -> Result<(), Malformed> {
         let restart = self.last_restart_where(|block, index| {
             Ok(key::compare(block.restart_key(index)?, target) == Ordering::Less)
         })?;
         self.block.prefetch_from(restart.unwrap_or(0))?;
         self.go_to_restart(restart.unwrap_or(0))?;
-        while self.valid() && self.compare_stored(target) == Ordering::Less {
+        while self.valid() && key::compare(&self.key, target) == Ordering::Less {
             self.next()?;
         }
         Ok(())
-    }
-
-    /// Compares the current key, as stored, with `target`. A replaced sequence number is stored
-    /// as 0.
-    fn compare_stored(&self, target: &[u8]) -> Ordering {
-        if self.sequence.is_none() {
-            return key::compare(&self.key, target);
-        }
-        let (_, kind) = key::split_trailer(&self.key).unwrap_or((0, 0));
-        let stored = (!u64::from(kind)).to_be_bytes();
-        let target_trailer = &target[target.len().saturating_sub(TRAILER_BYTES)..];
-        key::user_key(&self.key)
-            .cmp(key::user_key(target))
-            .then_with(|| stored.as_slice().cmp(target_trailer))
     }
 
     /// Returns the last restart for which `below` is true. `below` must be true for a prefix of the

@@ -61,6 +61,13 @@ impl Table {
         KeyRange::half_open(start, end_of(number))
     }
 
+    /// Verifies the checksums of all partitions.
+    pub(crate) fn check(&self) -> Result<(), LsmError> {
+        let mut findings = Findings::default();
+        (0..self.partition_count()).try_for_each(|it| self.check_partition(it, &mut findings))?;
+        findings.error.map_or(Ok(()), Err)
+    }
+
     /// Verifies the checksums of a partition's blocks in the file, bypassing the cache.
     pub(crate) fn check_partition(
         &self,

@@ -194,6 +194,11 @@ pub(crate) struct Properties {
 }
 
 impl Properties {
+    /// Returns whether the table keeps its meaning in another tree.
+    pub(crate) fn is_copyable(&self) -> bool {
+        self.entries > 0 && self.range_tombstones == 0
+    }
+
     /// Encodes the properties as pairs of tag and bytes. Decoding skips unknown tags and defaults
     /// missing ones to zero.
     pub(crate) fn encode(&self) -> Vec<u8> {

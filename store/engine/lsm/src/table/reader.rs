@@ -211,18 +211,18 @@ impl Table {
             .partition_point(|p| key::compare(self.top.last_key(p), target).is_lt())
     }
 
-    /// Translates a seek target to the stored form. An ingested table stores all entries with
-    /// sequence number 0, regardless of their sequence number in the tree.
+    /// Translates a seek target to the stored form. An ingested table has one version of each key,
+    /// whose stored sequence number has no meaning.
     pub(super) fn stored_target(&self, target: &[u8]) -> Vec<u8> {
         let Some(sequence) = self.source.sequence else {
             return target.to_vec();
         };
         let user = key::user_key(target);
         if key::sequence(target) >= sequence {
-            key::encode_seek(user, 0)
+            key::encode_seek(user, key::SEQUENCE_MAX)
         } else {
-            // Seek past every version of the user key, because all are too new.
-            key::encode(user, 0, Kind::Delete)
+            // The key's version is too new, so seek to the next possible key.
+            key::encode_seek(&[user, &[0]].concat(), key::SEQUENCE_MAX)
         }
     }
 
@@ -292,6 +292,14 @@ impl Table {
         while iter.valid() {
             if !last.is_empty() && key::compare(&last, iter.key()).is_ge() {
                 return Err(LsmError::corruption(self.path(), 0, "keys out of order"));
+            }
+            let user = key::user_key(iter.key());
+            if user < self.properties.smallest || user > self.properties.largest {
+                return Err(LsmError::corruption(
+                    self.path(),
+                    0,
+                    "a key outside the bounds",
+                ));
             }
             last.clear();
             last.extend_from_slice(iter.key());
@@ -462,7 +470,7 @@ impl Table {
     }
 
     /// Reads a byte range, which must be within the file.
-    pub(super) fn read_bytes(&self, offset: u64, len: usize) -> Result<Vec<u8>, LsmError> {
+    pub(crate) fn read_bytes(&self, offset: u64, len: usize) -> Result<Vec<u8>, LsmError> {
         let mut bytes = vec![0; len];
         self.medium
             .read(&self.source, &self.cache.files, &mut bytes, offset)

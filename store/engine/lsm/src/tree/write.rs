@@ -101,7 +101,7 @@ impl Inner {
         true
     }
 
-    /// Reserves an ingest's two sequence numbers, for its dropped ranges and its new tables.
+    /// Reserves an ingest's three sequence numbers, and returns the first and the last.
     pub(crate) fn reserve_for_ingest(
         &self,
         applied: Option<(OriginId, u64)>,
@@ -113,8 +113,8 @@ impl Inner {
             check_advance(origin, writer.applied.get(&origin).copied(), index)?;
         }
         let first = writer.last_sequence + 1;
-        writer.last_sequence += 2;
-        Ok((first, first + 1))
+        writer.last_sequence += 3;
+        Ok((first, first + 2))
     }
 
     /// Returns an origin's applied index, once the batch that set it is visible.

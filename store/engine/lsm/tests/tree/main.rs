@@ -16,6 +16,7 @@ mod changes;
 mod compaction_filter;
 mod corruption;
 mod crash;
+mod export;
 mod faults;
 mod garbage;
 mod limits;
