@@ -190,6 +190,14 @@ impl Standalone {
         self.inner.run_job()
     }
 
+    /// Stores values of at least `bytes_min` beside the tree from now on, so that compactions do not
+    /// copy them. 4,096 suits most programs. Call this after each opening.
+    ///
+    /// Older releases refuse to open a directory that has such values.
+    pub fn separate_values(&self, bytes_min: usize) {
+        self.inner.engine.lsm().separate_values(bytes_min);
+    }
+
     /// Returns the statistics of the LSM tree.
     pub fn statistics(&self) -> Statistics {
         self.inner.engine.lsm().statistics()

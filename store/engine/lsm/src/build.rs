@@ -17,9 +17,10 @@ use tinykv_mutants::{Mutant, planted};
 use crate::garbage::Overlaps;
 use crate::iter::{LevelIter, Merge};
 use crate::key::{self, Kind};
-use crate::table::{TableSettings, TableWriter};
+use crate::table::{ReadPolicy, TableSettings, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
+use crate::values::{self, Reference, ValueWriter};
 use crate::version::{FileMeta, TableFile, table_path};
 use crate::{CompactionFilter, LsmError};
 use cuts::Cut;
@@ -75,6 +76,7 @@ pub(crate) fn build_tables(
         output,
         open: None,
         cut: Cut::default(),
+        values: ValueWriter::new(inner),
         table_start: output.start.map(<[u8]>::to_vec),
         created: Vec::new(),
         finished: Vec::new(),
@@ -94,11 +96,25 @@ pub(crate) fn build_tables(
     Ok(builder.finished)
 }
 
+/// The value of an entry that is written.
+#[derive(Clone, Copy)]
+enum Value<'a> {
+    Inline(&'a [u8]),
+    /// A value that stays in the value file at position `at` of `table`.
+    Separate {
+        encoded: &'a [u8],
+        reference: Reference<'a>,
+        table: &'a TableFile,
+        at: usize,
+    },
+}
+
 struct Builder<'a> {
     inner: &'a Arc<Inner>,
     output: &'a OutputOptions<'a>,
     open: Option<(u64, TableWriter)>,
     cut: Cut,
+    values: ValueWriter<'a>,
     /// The user key at which the last table ended; initially the start of the output range.
     table_start: Option<Vec<u8>>,
     /// Numbers of all files created.
@@ -134,7 +150,12 @@ impl Builder<'_> {
             {
                 writer.expect_block(block)?;
             }
-            self.add_if_needed(internal, &merge.value(), others)?;
+            if !self.is_hidden(internal, others) {
+                match merge.referring_table() {
+                    Some(table) => self.add_reference(internal, &merge.value(), table, others)?,
+                    None => self.add_if_needed(internal, Value::Inline(&merge.value()), others)?,
+                }
+            }
             merge.step()?;
         }
         let rest = self
@@ -148,29 +169,78 @@ impl Builder<'_> {
         Ok(())
     }
 
+    fn is_hidden(&self, internal: &[u8], others: &mut OtherTables<'_>) -> bool {
+        let (user, sequence) = (key::user_key(internal), key::sequence(internal));
+        self.output.covering.covering_sequence(user, u64::MAX) > sequence
+            || match others {
+                OtherTables::Lookups(overlaps) => overlaps.is_hidden(user, sequence),
+                OtherTables::NothingBelow(_) => false,
+            }
+    }
+
+    /// Copies a reference of `table`, or stores its value again.
+    fn add_reference(
+        &mut self,
+        internal: &[u8],
+        encoded: &[u8],
+        table: &TableFile,
+        others: &mut OtherTables<'_>,
+    ) -> Result<(), LsmError> {
+        let (user, (reference, at)) = (key::user_key(internal), values::locate(table, encoded)?);
+        if !table.values[at].is_vacated(&self.inner.options)
+            && self
+                .output
+                .filter
+                .is_none_or(|it| reference.suffices_for(it, user))
+        {
+            return self.add_if_needed(
+                internal,
+                Value::Separate {
+                    encoded,
+                    reference,
+                    table,
+                    at,
+                },
+                others,
+            );
+        }
+        match values::read(table, user, encoded, ReadPolicy::ReadOnce) {
+            Ok(value) => self.add_if_needed(
+                &key::encode(user, key::sequence(internal), Kind::Put),
+                Value::Inline(&value),
+                others,
+            ),
+            Err(_)
+                if table
+                    .damage
+                    .abandoned_gaps()
+                    .is_some_and(|all| all.iter().any(|it| it.keys.contains(user))) =>
+            {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     fn add_if_needed(
         &mut self,
         internal: &[u8],
-        value: &[u8],
+        value: Value<'_>,
         others: &mut OtherTables<'_>,
     ) -> Result<(), LsmError> {
         let (user, (sequence, kind)) = (
             key::user_key(internal),
             key::split_trailer(internal).unwrap_or((0, 0)),
         );
-        if self.output.covering.covering_sequence(user, u64::MAX) > sequence {
-            return Ok(());
-        }
-        if let OtherTables::Lookups(overlaps) = others
-            && overlaps.is_hidden(user, sequence)
-        {
-            return Ok(());
-        }
+        let header = match value {
+            Value::Inline(value) => value,
+            Value::Separate { reference, .. } => reference.header,
+        };
         let is_delete = kind == Kind::Delete as u8;
         let rejecting = self
             .output
             .filter
-            .filter(|it| !is_delete && it.drops(user, value));
+            .filter(|it| !is_delete && it.drops(user, header));
         match others {
             _ if !is_delete && rejecting.is_none() => return self.add(internal, value),
             _ if planted(Mutant::TombstoneDroppedEarly) => {}
@@ -181,7 +251,10 @@ impl Builder<'_> {
             }
             OtherTables::Lookups(overlaps) => {
                 if overlaps.has_older(user) {
-                    self.add(&key::encode(user, sequence, Kind::Delete), &[])?;
+                    self.add(
+                        &key::encode(user, sequence, Kind::Delete),
+                        Value::Inline(&[]),
+                    )?;
                 }
             }
         }
@@ -191,7 +264,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    fn add(&mut self, internal: &[u8], value: &[u8]) -> Result<(), LsmError> {
+    fn add(&mut self, internal: &[u8], value: Value<'_>) -> Result<(), LsmError> {
         let mut full = |writer: &TableWriter| {
             self.cut.is_due(
                 self.output.alignment,
@@ -210,9 +283,38 @@ impl Builder<'_> {
             self.table_start = Some(user);
             self.cut = Cut::default();
         }
-        let (number, mut writer) = self.take_or_create_writer()?;
-        writer.add(internal, value)?;
-        self.open = Some((number, writer));
+        if self.open.is_none() {
+            self.open = Some(self.take_or_create_writer()?);
+        }
+        let (_, writer) = self.open.as_mut().expect("it was opened above");
+        let (value, stored) = match value {
+            Value::Inline(value) => (
+                value,
+                self.values
+                    .maybe_store(internal, value, &mut self.created)?,
+            ),
+            Value::Separate {
+                encoded,
+                reference,
+                table,
+                at,
+            } => {
+                self.values.on_copied(table, at, &reference);
+                (encoded, None)
+            }
+        };
+        match stored {
+            Some(reference) => writer.add(
+                &key::encode(
+                    key::user_key(internal),
+                    key::sequence(internal),
+                    Kind::Reference,
+                ),
+                &reference,
+            )?,
+            None => writer.add(internal, value)?,
+        }
+
         self.unreported_bytes += (internal.len() + value.len()) as u64;
         if self.unreported_bytes >= REPORT_INTERVAL_BYTES {
             (self.on_progress)(std::mem::take(&mut self.unreported_bytes));
@@ -241,8 +343,12 @@ impl Builder<'_> {
         tombstones: &Fragments,
     ) -> Result<(), LsmError> {
         let summary = writer.finish(tombstones)?;
-        let meta = FileMeta::new(number, &summary);
-        let file = TableFile::new(meta, &self.inner.context);
+        let (uses, values) = self.values.finish_table()?;
+        let meta = FileMeta {
+            values: uses.into(),
+            ..FileMeta::new(number, &summary)
+        };
+        let file = TableFile::with_values(meta, values, &self.inner.context);
         self.finished.push((self.output.level, file));
         Ok(())
     }

@@ -104,7 +104,7 @@ fn finish(
     linked: &Version,
 ) -> Result<(), LsmError> {
     let env = &inner.context.env;
-    for number in linked.files().map(|(_, file)| file.meta().number) {
+    for number in linked.all_files().map(|file| file.meta().number) {
         env.hard_link(
             &table_path(&inner.context.dir, number),
             &table_path(dir, number),

@@ -9,7 +9,8 @@ mod run;
 pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};
 pub(crate) use pick::{
-    CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_small,
+    CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_referring,
+    pick_small,
 };
 pub(crate) use run::Compaction;
 

@@ -9,6 +9,9 @@
 //!
 //! Only compactions know of step 4, so an older snapshot never misses a key without an error. None
 //! of this state is stored.
+//!
+//! A damaged [value file](crate::values) damages the tables that refer to it. Each lost value is a
+//! gap of one key, and rewriting the tables moves the other values out of the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -18,11 +21,12 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 
 use crate::iter::Source;
+use crate::range::KeyRange;
 use crate::snapshot::in_bounds;
-use crate::table::{Findings, Gap, ReadPolicy, Table};
+use crate::table::{Findings, Gap, ReadPolicy, Table, TableIter};
 use crate::tombstone::Fragments;
 use crate::version::TableFile;
-use crate::{Lsm, LsmError, Snapshot};
+use crate::{Lsm, LsmError, Snapshot, values};
 
 /// Interval between examinations of a damaged table whose reads keep failing.
 const EXAMINE_INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -88,7 +92,8 @@ impl Lsm {
         }
         let version = self.inner.state().version.clone();
         let mut damaged = Vec::new();
-        for (_, file) in version.files() {
+        let mut examined = BTreeSet::new();
+        for file in version.all_files() {
             let is_suspect = suspects.contains(&file.meta().number);
             let interval = if is_suspect {
                 EXAMINE_INTERVAL_MIN
@@ -96,14 +101,24 @@ impl Lsm {
                 EXAMINE_INTERVAL_MAX
             };
             let is_old = |known: Damage| known.examined_at + interval <= context.env.now();
-            if file.damage.get().map_or(is_suspect, is_old) {
+            let has_news = |it: &Arc<TableFile>| {
+                examined.contains(&it.meta().number)
+                    || it.damage.get().is_some() && file.damage.get().is_none()
+            };
+            if file.damage.get().map_or(is_suspect, is_old) || file.values.iter().any(has_news) {
+                examined.insert(file.meta().number);
                 self.examine_table(file)?;
                 suspects.insert(file.meta().number);
             }
-            damaged.extend(file.damage.get().map(|damage| DamagedTable {
-                file: Arc::clone(file),
-                damage,
-            }));
+            damaged.extend(
+                file.damage
+                    .get()
+                    .filter(|_| version.locate(file.meta()).is_some())
+                    .map(|damage| DamagedTable {
+                        file: Arc::clone(file),
+                        damage,
+                    }),
+            );
         }
         context
             .cache
@@ -132,6 +147,7 @@ impl Lsm {
             for partition in 0..table.partition_count() {
                 table.check_partition(partition, &mut findings)?;
             }
+            add_lost_values(file, table, &mut findings)?;
         }
         if findings.error.is_some() {
             self.inner.context.cache.on_damage();
@@ -143,9 +159,10 @@ impl Lsm {
 }
 
 impl DamagedTable {
-    /// Returns the number of the table's file.
+    /// Returns the number of the damaged file, which may hold large values of several tables.
     pub fn number(&self) -> u64 {
-        self.file.meta().number
+        let damaged = self.file.values.iter().find(|it| it.damage.get().is_some());
+        damaged.unwrap_or(&self.file).meta().number
     }
 
     /// Returns the first error in the file.
@@ -282,6 +299,35 @@ impl SkippedGaps {
             sources.iter_mut().for_each(|it| it.skip(self));
         }
     }
+}
+
+/// Adds the known damage of a table's value files to its own.
+fn add_lost_values(
+    file: &TableFile,
+    table: Arc<Table>,
+    findings: &mut Findings,
+) -> Result<(), LsmError> {
+    let Some(damage) = file.values.iter().find_map(|it| it.damage.get()) else {
+        return Ok(());
+    };
+    findings.error.get_or_insert(damage.error);
+    let entries = TableIter::new(table, ReadPolicy::ReadOnce)
+        .skipping(findings.gaps.iter().filter_map(|it| it.offset).collect());
+    values::for_each_reference(file, entries, (&[], &[]), &mut |user, _, values| {
+        if values.damage.gaps().is_some_and(|all| {
+            all.iter()
+                .any(|it| it.offset.is_none() || it.keys.contains(user))
+        }) {
+            let keys =
+                KeyRange::half_open(Bytes::copy_from_slice(user), [user, &[0]].concat().into());
+            // No block has this offset, so iterators skip none.
+            findings.gaps.push(Gap {
+                offset: Some(u64::MAX),
+                keys,
+            });
+        }
+        Ok(())
+    })
 }
 
 /// Opens a table from its file. If its metadata is damaged, a copy in memory still leads to all

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
-use crate::table::{KeySpan, Table};
+use crate::table::{KeySpan, ReadPolicy, Table};
 use crate::version::{TableFile, Version};
 
 /// A stretch is subdivided if it holds more than `1 / SUBDIVISION_DIVISOR` of all bytes.
@@ -41,6 +41,16 @@ impl std::iter::Sum for Contents {
 /// Returns the approximate size of `start..end` in the table, in bytes. An empty `end` means no
 /// upper bound.
 pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {
+    size_inside_with(file, start, end, ReadPolicy::Read)
+}
+
+/// Like [`size_inside`], but less exact where `fetch` forbids a read.
+pub(crate) fn size_inside_with(
+    file: &TableFile,
+    start: &[u8],
+    end: &[u8],
+    fetch: ReadPolicy,
+) -> u64 {
     let range = &file.meta().range;
     if is_outside(range, start, end) {
         return 0;
@@ -48,20 +58,20 @@ pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {
     let starts_inside = start <= range.start.as_ref();
     let ends_inside = end.is_empty() || range.ends_before(end);
     if starts_inside && ends_inside {
-        return file.meta().size;
+        return file.weight();
     }
-    let Ok(table) = file.table() else {
-        return file.meta().size;
+    let Ok(table) = file.table_for(fetch) else {
+        return file.weight();
     };
     let from = if starts_inside {
         0
     } else {
-        table.offset_of(start)
+        table.position_of(start, fetch)
     };
     let to = if ends_inside {
-        file.meta().size
+        file.weight()
     } else {
-        table.offset_of(end)
+        table.position_of(end, fetch)
     };
     to.saturating_sub(from)
 }
@@ -71,7 +81,7 @@ pub(crate) fn approximate_contents(version: &Version, start: &[u8], end: &[u8]) 
     let mut contents = Contents::default();
     for (_, file) in version.files_in(start, end) {
         let bytes = size_inside(file, start, end);
-        let (size, entries) = (file.meta().size.max(1), file.meta().entries);
+        let (size, entries) = (file.weight().max(1), file.meta().entries);
         let share = u128::from(entries) * u128::from(bytes) / u128::from(size);
         contents.bytes += bytes;
         contents.entries += u64::try_from(share).unwrap_or(entries);
@@ -92,7 +102,7 @@ pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8])
         .map(|(_, file)| file)
         .collect();
     let mut in_memory: Vec<&Arc<Memtable>> = state.memtables().collect();
-    let in_tables: u64 = files.iter().map(|file| file.meta().size).sum();
+    let in_tables: u64 = files.iter().map(|file| file.weight()).sum();
     in_memory.retain(|memtable| memtable.bytes() > in_tables / SUBDIVISION_DIVISOR);
     let in_memory_bytes: u64 = in_memory.iter().map(|memtable| memtable.bytes()).sum();
     let fine = (in_tables + in_memory_bytes) / SUBDIVISION_DIVISOR;
@@ -102,7 +112,7 @@ pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8])
     let mut partitions: Vec<(Arc<Table>, usize, KeySpan)> = Vec::new();
     for file in files {
         let meta = file.meta();
-        let table = if meta.size > fine {
+        let table = if file.weight() > fine {
             file.table().ok()
         } else {
             None
@@ -117,7 +127,7 @@ pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8])
             None => cuts.add(&KeySpan {
                 after: meta.range.start.clone(),
                 last: meta.range.end.clone(),
-                bytes: meta.size,
+                bytes: file.weight(),
             }),
         }
     }

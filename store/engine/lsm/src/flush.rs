@@ -30,6 +30,7 @@ use crate::table::{Lookup, PointReader, ReadPolicy, TableSettings};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
+use crate::values;
 use crate::version::{FileMeta, TableFile, VersionEdit, any_has_data_in};
 
 /// A flush fills at most `1 / WARM_UP_DIVISOR` of the cache.
@@ -113,13 +114,21 @@ pub(crate) fn run(
         written
             .and_then(|()| inner.sync_dir())
             .inspect_err(|error| {
-                let numbers: Vec<u64> = added.iter().map(|(_, file)| file.meta().number).collect();
+                let numbers: Vec<u64> = added
+                    .iter()
+                    .flat_map(|(_, it)| it.own_files())
+                    .map(|it| it.number)
+                    .collect();
                 inner.remove_tables(&numbers, error);
             })?;
     }
     let report = JobReport {
         bytes_read: 0,
-        bytes_written: added.iter().map(|(_, file)| file.meta().size).sum(),
+        bytes_written: added
+            .iter()
+            .flat_map(|(_, it)| it.own_files())
+            .map(|it| it.size)
+            .sum(),
     };
     let mut applied = applied_changes(memtables);
     if planted(Mutant::AppliedIndexAhead) {
@@ -156,14 +165,19 @@ fn warm_up(
                 None => getter.insert(PointReader::new(table.table()?, ReadPolicy::Read)),
             };
             let seek = key::encode_seek(user, key::SEQUENCE_MAX);
-            if !getter.stays_in_block(&seek)
-                && let Lookup::Found(found) = getter.get(user, &seek)?
-            {
-                let value_bytes = found.value.map_or(0, |value| value.len());
-                match bytes_left.checked_sub((options.block_bytes + value_bytes) as u64) {
-                    Some(left) => bytes_left = left,
-                    None => return Ok(()),
+            if table.values.is_empty() && getter.stays_in_block(&seek) {
+                continue;
+            }
+            let value = match getter.get(user, &seek)? {
+                Lookup::Found(found) => found.value.unwrap_or_default(),
+                Lookup::Reference { encoded, .. } => {
+                    values::read(table, user, &encoded, ReadPolicy::Read)?
                 }
+                Lookup::Missing | Lookup::NeedsRead => continue,
+            };
+            match bytes_left.checked_sub((options.block_bytes + value.len()) as u64) {
+                Some(left) => bytes_left = left,
+                None => return Ok(()),
             }
         }
     }

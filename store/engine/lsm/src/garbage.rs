@@ -16,15 +16,19 @@ mod survey;
 use bytes::Bytes;
 
 use crate::range::KeyRange;
+use crate::table::ReadPolicy;
 use crate::version::{TableFile, Version};
 use crate::{Contents, Lsm, LsmOptions, extent, space};
 
 pub(crate) use overlaps::Overlaps;
-pub(crate) use samples::{SampleCell, State};
+pub(crate) use samples::{OLD_AFTER, SampleCell, State};
 pub(crate) use survey::Survey;
 
 /// The share of garbage at which a new table is rewritten. Ordinary compactions may still reach it.
 const SHARE_OF_NEW: f64 = 1.0 / 2.0;
+/// The share at which new value files are collected. No other compaction reaches their garbage.
+const SHARE_OF_NEW_VALUES: f64 = 1.0 / 4.0;
+
 /// The share at which any other table is rewritten.
 const SHARE_OF_OLD: f64 = 1.0 / 5.0;
 /// The share at which a table is rewritten on a full disk.
@@ -75,6 +79,11 @@ impl Tolerance {
         SHARE_OF_OLD.min(self.share_max)
     }
 
+    /// Returns the share at which value files are collected while new values arrive.
+    pub(crate) fn share_of_new_values(self) -> f64 {
+        SHARE_OF_NEW_VALUES.min(self.share_max)
+    }
+
     /// Returns whether rewrites come before other compactions.
     pub(crate) fn is_urgent(self) -> bool {
         self.share_max <= SHARE_MIN
@@ -94,7 +103,7 @@ impl Tolerance {
 impl Lsm {
     /// Returns the approximate bytes of tables that hold no live data. Performs no I/O.
     pub fn garbage_bytes(&self) -> u64 {
-        self.inner.survey.ledger.dead_bytes()
+        self.inner.survey.ledger.dead_bytes() + self.inner.values.count_and_garbage().1
     }
 
     /// Like [`Lsm::approximate_contents`], but without the known garbage. `end` must not be empty.
@@ -108,9 +117,26 @@ impl Lsm {
             let bytes =
                 extent::size_inside(file, start, end) as f64 * file.samples.live_share(&range);
             live.bytes += bytes as u64;
-            live.entries += (bytes * file.meta().entries as f64 / file.meta().size as f64) as u64;
+            live.entries += (bytes * file.meta().entries as f64 / file.weight() as f64) as u64;
         }
         live
+    }
+
+    /// Returns the approximate size of all versions in `start..end` before compression, including
+    /// memtables. Performs no I/O, and counts a table that is not open in full.
+    pub fn raw_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        let raw = |file: &TableFile| {
+            let bytes = extent::size_inside_with(file, start, end, ReadPolicy::CacheOnly);
+            (bytes as f64 * file.meta().raw_bytes as f64 / file.weight() as f64) as u64
+        };
+        let in_tables: u64 = self
+            .inner
+            .state()
+            .version
+            .files_in(start, end)
+            .map(|(_, it)| raw(it))
+            .sum();
+        in_tables + self.live_in_memory(start, end).bytes
     }
 
     /// Returns the approximate live contents of `start..end` in memtables, before compression. An empty

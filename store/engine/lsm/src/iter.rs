@@ -12,6 +12,8 @@ mod source;
 pub(crate) use merge::Merge;
 pub(crate) use source::{LevelIter, Source};
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::LsmError;
@@ -21,6 +23,8 @@ use crate::snapshot::Snapshot;
 use crate::sweep::SkipCounter;
 use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
+use crate::values;
+use crate::version::TableFile;
 
 /// Maximum number of old versions to step over before seeking past the rest.
 const VERSIONS_STEPPED_MAX: usize = 16;
@@ -69,6 +73,7 @@ pub struct Iter {
     /// The unreadable parts of tables, when salvaging. If `None`, damage is an error.
     losses: Option<Losses>,
     skips: SkipCounter,
+    fetch: ReadPolicy,
     /// The work that the iterator may still do, in bytes.
     budget: usize,
 }
@@ -95,6 +100,7 @@ impl Iter {
             value: Bytes::new(),
             losses: None,
             skips: SkipCounter::default(),
+            fetch,
             budget: if fetch.may_wait() {
                 usize::MAX
             } else {
@@ -286,8 +292,11 @@ impl Iter {
             }
             self.key.clear();
             self.key.extend_from_slice(user);
-            if self.is_visible(sequence, kind) {
-                self.value = self.merge.value();
+            if self.is_visible(sequence, kind)
+                && let Some(value) =
+                    self.resolve(self.merge.value(), self.merge.referring_table())?
+            {
+                self.value = value;
                 self.position = Position::AtForward;
                 self.skips.live += 1;
                 return Ok(true);
@@ -317,15 +326,21 @@ impl Iter {
                     key::split_trailer(self.merge.key()).unwrap_or((u64::MAX, 0));
                 if sequence <= self.sequence
                     && newest
-                        .replace((sequence, kind, self.merge.value()))
+                        .replace((
+                            sequence,
+                            kind,
+                            self.merge.value(),
+                            self.merge.referring_table().cloned(),
+                        ))
                         .is_some()
                 {
                     self.on_dead_entry();
                 }
                 self.merge.step()?;
             }
-            if let Some((sequence, kind, value)) = newest
+            if let Some((sequence, kind, value, table)) = newest
                 && self.is_visible(sequence, kind)
+                && let Some(value) = self.resolve(value, table.as_ref())?
             {
                 self.value = value;
                 self.position = Position::AtBackward;
@@ -335,6 +350,33 @@ impl Iter {
             self.on_dead_entry();
         }
         Ok(false)
+    }
+
+    /// Returns the value of an entry of `self.key`, which is a reference if `table` is given. Returns
+    /// `None` if a salvaging iterator finds it lost.
+    #[inline]
+    fn resolve(
+        &self,
+        stored: Bytes,
+        table: Option<&Arc<TableFile>>,
+    ) -> Result<Option<Bytes>, LsmError> {
+        let Some(table) = table else {
+            return Ok(Some(stored));
+        };
+        match (
+            values::read(table, &self.key, &stored, self.fetch),
+            &self.losses,
+        ) {
+            (Err(error), Some(losses)) if error.is_damage() => {
+                losses.record_value(
+                    &table.values[values::locate(table, &stored)?.1],
+                    &self.key,
+                    &error,
+                );
+                Ok(None)
+            }
+            (read, _) => read.map(Some),
+        }
     }
 
     /// Returns whether this version of `self.key` is a visible value.

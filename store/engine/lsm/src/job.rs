@@ -261,8 +261,15 @@ fn pick_any(
         .iter()
         .filter_map(|it| it.oldest)
         .any(|it| it < before);
+    let is_collecting = inner
+        .values
+        .plan_round(tolerance, room, inner.context.env.now());
     let pick = |room| {
-        let garbage = || compaction::pick_garbage(version, &candidates, tolerance, busy, room);
+        let garbage = || {
+            compaction::pick_garbage(version, &candidates, tolerance, busy, room).or_else(|| {
+                is_collecting.then(|| compaction::pick_referring(version, busy, room))?
+            })
+        };
         let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
                       is_rewritten: &dyn Fn(&TableFile) -> bool| {
             compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)

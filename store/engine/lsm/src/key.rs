@@ -43,6 +43,8 @@ pub(crate) enum Kind {
     Delete = 0,
     /// The key has the value stored in the entry.
     Put = 1,
+    /// The key has a value in a [value file](crate::values).
+    Reference = 2,
 }
 
 impl Kind {
@@ -50,6 +52,7 @@ impl Kind {
         match byte {
             0 => Some(Kind::Delete),
             1 => Some(Kind::Put),
+            2 => Some(Kind::Reference),
             _ => None,
         }
     }

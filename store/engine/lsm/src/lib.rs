@@ -50,6 +50,7 @@ mod skiplist;
 mod sweep;
 mod table;
 mod tombstone;
+mod values;
 mod version;
 
 mod build;

@@ -26,6 +26,7 @@ use crate::space::SpaceTracker;
 use crate::statistics::Counters;
 use crate::sweep::Sweeps;
 use crate::tree::{Inner, Writer};
+use crate::values::ValueFiles;
 use crate::version::{
     CURRENT_TMP, FileContext, Manifest, ManifestState, ObsoleteFiles, RecoveredManifest, TableFile,
     Version, is_manifest_name, manifest_name, recover, table_path,
@@ -93,7 +94,10 @@ pub(crate) fn open(
     if let Some(old) = manifest_in_force {
         env.remove_file(&dir.join(manifest_name(old)))?;
     }
+    let values = ValueFiles::new();
+    values.on_edit(version.files().map(|(_, it)| it), &[], env.now());
     Ok(Arc::new(Inner {
+        values,
         state: ArcSwap::from_pointee(SuperVersion {
             active: Arc::new(Memtable::new(options.memtable_bytes_max)),
             immutables: Vec::new(),
@@ -164,8 +168,8 @@ fn check_tables_exist(
         .filter_map(|entry| Some((table_number(&entry.name)?, entry.len)))
         .collect();
     match state
-        .files
-        .keys()
+        .file_numbers()
+        .iter()
         .find(|number| !present.contains_key(number))
     {
         None => Ok(()),
@@ -183,11 +187,20 @@ fn build_version(
     state: &ManifestState,
     manifest: Option<u64>,
 ) -> Result<Version, LsmError> {
-    let files: Vec<(usize, Arc<TableFile>)> = state
-        .files
-        .values()
-        .map(|(level, meta)| (*level, TableFile::new(meta.clone(), context)))
-        .collect();
+    let (mut files, mut shared) = (Vec::new(), BTreeMap::new());
+    for (level, meta) in state.files.values() {
+        let values = meta.values.iter().map(|it| {
+            Arc::clone(
+                shared
+                    .entry(it.number)
+                    .or_insert_with(|| TableFile::for_values(it, context)),
+            )
+        });
+        files.push((
+            *level,
+            TableFile::with_values(meta.clone(), values.collect(), context),
+        ));
+    }
     Version::from_files(options.levels, &files).map_err(|Malformed(reason)| {
         let path = context.dir.join(manifest_name(manifest.unwrap_or(0)));
         LsmError::corruption(&path, 0, reason)
@@ -204,9 +217,10 @@ fn remove_orphans(
     entries: &[DirEntry],
 ) -> Result<(), LsmError> {
     let in_force = manifest_in_force.map(manifest_name);
+    let needed = state.file_numbers();
     for entry in entries.iter().filter(|entry| !entry.is_dir) {
         let orphan = match table_number(&entry.name) {
-            Some(number) => !state.files.contains_key(&number),
+            Some(number) => !needed.contains(&number),
             None => {
                 entry.name == CURRENT_TMP
                     || (is_manifest_name(&entry.name) && in_force.as_deref() != Some(&entry.name))

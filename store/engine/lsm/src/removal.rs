@@ -22,7 +22,10 @@ impl Inner {
         floor: Option<u64>,
     ) -> Result<(), LsmError> {
         let dir = &self.context.dir;
-        let tables = added.iter().map(|(_, f)| table_path(dir, f.meta().number));
+        let tables = added
+            .iter()
+            .flat_map(|(_, it)| it.own_files())
+            .map(|it| table_path(dir, it.number));
         let tables: Vec<PathBuf> = tables.collect();
         self.commit(edit, added, flushed, floor)
             .inspect_err(|error| {

@@ -70,6 +70,28 @@ impl Losses {
         Some(last)
     }
 
+    /// Records that a key's value is unreadable. The losses of one value file are combined.
+    pub(crate) fn record_value(&self, file: &TableFile, key: &[u8], error: &LsmError) {
+        let (offset, reason) = match error {
+            LsmError::Corruption { offset, reason, .. } => (*offset, reason.clone()),
+            _ => (0, error.to_string()),
+        };
+        let (file, key, mut all) = (file.path(), Bytes::copy_from_slice(key), self.0.lock());
+        match all.iter_mut().find(|it| it.file == file) {
+            Some(loss) if key < loss.first => loss.first = key,
+            Some(loss) => loss.last = key.max(loss.last.clone()),
+            // The reference still hides the key's older versions.
+            None => all.push(Loss {
+                file,
+                offset,
+                reason,
+                first: key.clone(),
+                last: key,
+                sequence: 0,
+            }),
+        }
+    }
+
     /// Returns whether lost data may have overwritten or deleted this version of a key.
     pub(crate) fn may_shadow(&self, key: &[u8], sequence: u64) -> bool {
         let all = self.0.lock();

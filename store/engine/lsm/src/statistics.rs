@@ -118,6 +118,11 @@ pub(crate) fn gather(inner: &Inner) -> Statistics {
         stalled: inner.stalls.total(inner.context.env.now()),
         ..Statistics::default()
     };
+    if let Some(last) = statistics.levels.last_mut() {
+        let (files, garbage_bytes) = inner.values.count_and_garbage();
+        last.files += files;
+        last.bytes += garbage_bytes;
+    }
     inner.counters.fill(&mut statistics);
     statistics
 }
@@ -125,9 +130,10 @@ pub(crate) fn gather(inner: &Inner) -> Statistics {
 /// Statistics of one level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LevelStatistics {
-    /// The number of tables.
+    /// The number of tables. The last level also counts the files of large values.
     pub files: usize,
-    /// The size of the tables on disk, in bytes.
+    /// The size of the tables on disk, including their large values, in bytes. The last level also
+    /// counts the large values that no table refers to.
     pub bytes: u64,
     /// The number of key versions in the tables.
     pub entries: u64,

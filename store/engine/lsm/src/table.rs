@@ -13,6 +13,9 @@
 //! index stays in memory. Every block is followed by a
 //! codec byte and a checksum. The checksum covers the file's salt, the block's offset, its bytes
 //! and the codec byte, so a block that was moved or belongs to another file fails verification.
+//!
+//! In a table with [references](crate::values), index entries also have the size of the values
+//! before and after their block. Estimates use *positions*: offsets as if those values were inline.
 
 mod block;
 mod compress;

@@ -9,9 +9,10 @@
 //!
 //! Lock order: `manifest`, `jobs` or `writer` before `super_version_lock`.
 
+mod commit;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -36,9 +37,8 @@ use crate::pressure::{self, Pressure, StallTimer};
 use crate::snapshot::{Snapshot, SuperVersion};
 use crate::space::SpaceTracker;
 use crate::statistics::{self, Counters, Statistics};
-use crate::version::{
-    FileContext, Manifest, ManifestState, TableFile, Version, VersionEdit, manifest_name,
-};
+use crate::values::ValueFiles;
+use crate::version::{FileContext, Manifest};
 use crate::{
     Boundaries, Ingest, LsmError, LsmOptions, checkpoint, extent, ingest, open, reclaim, sweep,
 };
@@ -80,6 +80,7 @@ pub(crate) struct Inner {
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) space: SpaceTracker,
     pub(crate) survey: Survey,
+    pub(crate) values: ValueFiles,
     pub(crate) boundaries: OnceLock<Box<dyn Boundaries>>,
     /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
@@ -335,11 +336,20 @@ impl Lsm {
     /// Verifies every block of every table on disk, and returns one error per damaged table.
     pub fn verify(&self) -> Vec<LsmError> {
         let state = self.inner.state();
-        let results = state.version.files().map(|(_, file)| {
+        let results = state.version.all_files().map(|file| {
             // Reopen the table, so that its cached metadata cannot hide damage.
             file.open().and_then(|table| table.verify())
         });
         results.filter_map(Result::err).collect()
+    }
+
+    /// Makes later flushes and compactions store values of at least `bytes_min` beside the tree, where
+    /// other compactions do not copy them. Releases before cluster version 8 cannot open such a tree.
+    pub fn separate_values(&self, bytes_min: usize) {
+        self.inner
+            .values
+            .bytes_min
+            .store(bytes_min.max(1), Ordering::Relaxed);
     }
 
     /// Makes tables of the last level end at these boundaries, so that dropping a range removes
@@ -452,117 +462,5 @@ impl Inner {
                 self.changed.wait(&mut jobs);
             }
         }
-    }
-
-    /// Returns the durable state, and a version that keeps its files alive.
-    pub(crate) fn durable_state(&self) -> (ManifestState, Arc<Version>) {
-        let manifest = self.manifest.lock();
-        (manifest.state().clone(), self.state().version.clone())
-    }
-
-    /// Makes an edit durable, then installs a state without the `flushed` memtables and with the
-    /// `added` tables. Sequence numbers up to `floor` become visible immediately.
-    pub(crate) fn commit(
-        &self,
-        mut edit: VersionEdit,
-        added: Vec<(usize, Arc<TableFile>)>,
-        flushed: &[Arc<Memtable>],
-        floor: Option<u64>,
-    ) -> Result<(), LsmError> {
-        // The lock is deliberately held across I/O. Its holder is the single writer of the
-        // MANIFEST, and versions are installed in the order of their edits.
-        let mut manifest = self.manifest.lock();
-        self.check_not_failed()?;
-        edit.next_file = self.next_file.load(Ordering::Relaxed);
-        let gone = self.tables_dropped_by(&edit, manifest.state());
-        let appended = manifest
-            .repair()
-            .and_then(|()| self.roll_if_large(&mut manifest))
-            .and_then(|()| manifest.append(&edit));
-        self.record_if_fatal(appended)?;
-        // Publish the indexes before removing the memtables, because callers waiting for a flush
-        // treat the removal as its completion.
-        let mut indexes = self.flushed.lock();
-        for (origin, change) in edit.applied {
-            indexes.apply(origin, change);
-        }
-        drop(indexes);
-        let removed: BTreeSet<u64> = edit.removed.iter().copied().collect();
-        let version = Arc::new(self.state().version.apply(&removed, &added));
-        for file in gone {
-            file.mark_obsolete();
-            self.survey.ledger.record(&file);
-        }
-        {
-            let _structure = self.super_version_lock.lock();
-            let old = self.state();
-            let is_flushed = |m: &Arc<Memtable>| flushed.iter().any(|f| Arc::ptr_eq(f, m));
-            let immutables = old.immutables.iter().filter(|m| !is_flushed(m));
-            self.state.store(Arc::new(SuperVersion {
-                active: old.active.clone(),
-                immutables: immutables.cloned().collect(),
-                version,
-                floor: old.floor.max(floor.unwrap_or(0)),
-                sweeps: Arc::clone(&old.sweeps),
-            }));
-        }
-        if let Some(floor) = floor {
-            self.visible.fetch_max(floor, Ordering::AcqRel);
-        }
-        self.update_stall_timer();
-        self.context.changes.note();
-        Ok(())
-    }
-
-    /// Returns the tables that an edit removes without moving them to another level.
-    fn tables_dropped_by(
-        &self,
-        edit: &VersionEdit,
-        durable: &ManifestState,
-    ) -> Vec<Arc<TableFile>> {
-        let state = self.state();
-        let moved: BTreeSet<u64> = edit.added.iter().map(|(_, it)| it.number).collect();
-        let numbers = edit.removed.iter().filter(|it| !moved.contains(it));
-        numbers
-            .filter_map(|it| {
-                Some(Arc::clone(
-                    state.version.locate(&durable.files.get(it)?.1)?.1,
-                ))
-            })
-            .collect()
-    }
-
-    /// Starts a new MANIFEST if the current one has reached its size limit.
-    fn roll_if_large(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
-        if manifest.size() < self.options.manifest_bytes_max || !manifest.is_mostly_edits() {
-            return Ok(());
-        }
-        self.roll(manifest)
-    }
-
-    /// Starts a new MANIFEST from the state in memory.
-    pub(crate) fn roll(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
-        let number = self.new_file_number();
-        let mut state = manifest.state().clone();
-        state.next_file = self.next_file.load(Ordering::Relaxed);
-        let context = &self.context;
-        let path = context.dir.join(manifest_name(number));
-        let new = match Manifest::create(&context.env, &context.dir, number, state) {
-            Ok(new) => new,
-            Err(error) => {
-                if !error.is_final() {
-                    // If this fails, the file is removed at the next startup.
-                    let _ = context.env.remove_file(&path);
-                }
-                return Err(error);
-            }
-        };
-        let mut old = std::mem::replace(manifest, new);
-        manifest.queue_for_removal(old.take_unneeded());
-        manifest.queue_for_removal([context.dir.join(manifest_name(old.number()))]);
-        for path in manifest.take_unneeded() {
-            context.obsolete_files.push(path);
-        }
-        Ok(())
     }
 }

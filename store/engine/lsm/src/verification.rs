@@ -10,9 +10,9 @@ use tinykv_sync::atomic::Ordering;
 
 use crate::damage::reopen;
 use crate::snapshot::in_bounds;
-use crate::table::Findings;
+use crate::table::{Findings, ReadPolicy, TableIter};
 use crate::version::{TableFile, recover};
-use crate::{Lsm, LsmError};
+use crate::{Lsm, LsmError, values};
 
 /// The position of a pass over the tables, in the order of their numbers. It stays valid across
 /// compactions and restarts.
@@ -81,7 +81,12 @@ impl Lsm {
             self.inner.state(),
             manifest.state().files.range(from..).next(),
         );
-        first.and_then(|(_, (_, meta))| Some(Arc::clone(state.version.locate(meta)?.1)))
+        let table =
+            first.and_then(|(_, (_, meta))| Some(Arc::clone(state.version.locate(meta)?.1)));
+        table
+            .into_iter()
+            .chain(self.inner.values.first_from(from))
+            .min_by_key(|it| it.meta().number)
     }
 
     /// Verifies all blocks that may hold keys of the ranges `lower..upper`.
@@ -106,12 +111,37 @@ impl Lsm {
                         table.check_partition(partition, &mut findings)?;
                     }
                 }
+                for bounds in ranges.iter().filter(|_| !file.values.is_empty()) {
+                    let entries = TableIter::new(Arc::clone(&table), ReadPolicy::ReadOnce);
+                    findings.record(self.verify_values(file, entries, *bounds))?;
+                }
             }
             if findings.error.is_some() {
                 self.examine_table(file)?;
             }
         }
         Ok(())
+    }
+
+    /// Reads the values to which a table's entries in `bounds` refer, and examines damaged files.
+    fn verify_values(
+        &self,
+        file: &TableFile,
+        entries: TableIter,
+        bounds: (&[u8], &[u8]),
+    ) -> Result<(), LsmError> {
+        values::for_each_reference(file, entries, bounds, &mut |user, encoded, holder| {
+            let value = Findings::default().record(values::read(
+                file,
+                user,
+                encoded,
+                ReadPolicy::FileOnly,
+            ))?;
+            if value.is_none() && holder.damage.gaps().is_none() {
+                self.examine_table(holder)?;
+            }
+            Ok(())
+        })
     }
 
     /// Verifies CURRENT and the MANIFEST. If either is damaged, writes both again from memory and

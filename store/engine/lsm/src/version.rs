@@ -21,7 +21,7 @@ pub(crate) use manifest::{
     write_fresh,
 };
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::codec::Malformed;
@@ -56,6 +56,17 @@ impl Version {
     pub(crate) fn files(&self) -> impl Iterator<Item = (usize, &Arc<TableFile>)> {
         self.levels()
             .flat_map(|(level, files)| files.iter().map(move |file| (level, file)))
+    }
+
+    /// Returns the value files, and then the tables.
+    pub(crate) fn all_files(&self) -> impl Iterator<Item = &Arc<TableFile>> {
+        let tables = || self.files().map(|(_, it)| it);
+        let values = BTreeMap::from_iter(
+            tables()
+                .flat_map(|it| &it.values)
+                .map(|it| (it.meta().number, it)),
+        );
+        values.into_values().chain(tables())
     }
 
     pub(crate) fn summaries(&self) -> &[Level] {

@@ -95,8 +95,8 @@ fn touched_by_level_zero(
                 break;
             }
             let user = key::user_key(keys.key());
-            if meta.range.contains(user) && touched.insert(meta.number, meta.size).is_none() {
-                bytes += meta.size;
+            if meta.range.contains(user) && touched.insert(meta.number, next.weight()).is_none() {
+                bytes += next.weight();
             }
             rest = &later[later.partition_point(|it| it.meta().range.ends_before(user))..];
         }

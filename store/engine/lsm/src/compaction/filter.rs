@@ -17,6 +17,12 @@ pub trait CompactionFilter: Debug + Send + Sync {
     /// Returns whether the entry should be dropped.
     fn drops(&self, key: &[u8], value: &[u8]) -> bool;
 
+    /// Returns how many leading bytes of this key's values the filter needs, or `None` for all. It
+    /// may then be passed only those. Values that it needs whole are not stored beside the tree.
+    fn header_bytes(&self, _key: &[u8]) -> Option<usize> {
+        None
+    }
+
     /// Reports that a compaction has left an entry out. [`CompactionFilter::drops`] may accept an entry
     /// at several levels before that.
     fn on_dropped(&self, _key: &[u8]) {}

@@ -234,7 +234,7 @@ pub(crate) fn pick(
     }
     for level in (1..last).filter(|it| version.level_bytes(*it) > targets.bytes[*it]) {
         let bytes: u64 = unclaimed_tables(version.level(level), busy)
-            .map(|f| f.meta().size)
+            .map(|f| f.weight())
             .sum();
         let target = targets.bytes[level].max(1);
         if bytes > target {
@@ -295,7 +295,7 @@ fn pick_newest(
     let small = options.memtable_bytes_max / SMALL_TABLE_DIVISOR;
     let mut bytes = 0;
     let fits = |file: &&Arc<TableFile>| {
-        let size = file.meta().size;
+        let size = file.weight();
         let is_little = size <= small.max(bytes);
         bytes += size;
         (is_little || is_urgent) && bytes <= bytes_max && is_available(file, busy)
@@ -385,16 +385,31 @@ pub(crate) fn pick_garbage(
         .iter()
         .filter_map(|it| version.locate(it.meta()))
         .filter(|(level, file)| {
-            tolerance.is_exceeded(file, &[State::Garbage])
-                && file.live_bytes() <= room
-                && is_available(file, busy)
-                && !busy
-                    .iter()
-                    .any(|it| it.conflicts_with((*level, *level), &file.meta().range))
+            tolerance.is_exceeded(file, &[State::Garbage]) && may_rewrite(*level, file, busy, room)
         });
-    let (level, file) =
-        candidates.min_by_key(|(_, it)| it.live_bytes() * 100 / it.meta().size.max(1))?;
+    let (level, file) = candidates
+        .max_by_key(|(_, it)| it.bytes_in(&[State::Garbage]) * 100 / it.weight().max(1))?;
     Some(CompactionTask::rewrite(level, file))
+}
+
+/// Picks a table that refers to a value file whose garbage is being collected.
+pub(crate) fn pick_referring(
+    version: &Version,
+    busy: &[&Reservation],
+    room: u64,
+) -> Option<CompactionTask> {
+    let (level, file) = version.files().find(|(level, file)| {
+        file.collected_bytes() > 0 && may_rewrite(*level, file, busy, room)
+    })?;
+    Some(CompactionTask::rewrite(level, file))
+}
+
+fn may_rewrite(level: usize, file: &TableFile, busy: &[&Reservation], room: u64) -> bool {
+    file.live_bytes() <= room
+        && is_available(file, busy)
+        && !busy
+            .iter()
+            .any(|it| it.conflicts_with((level, level), &file.meta().range))
 }
 
 fn unclaimed_tables<'a>(
@@ -456,8 +471,8 @@ fn pick_in_level(
         .filter(|file| wanted(file))
         .map(|file| {
             let dragged = version.overlapping(level + 1, &file.meta().range);
-            let dragged: u64 = dragged.iter().map(|f| f.meta().size).sum();
-            let percent = dragged.saturating_mul(100) / file.meta().size.max(1);
+            let dragged: u64 = dragged.iter().map(|f| f.weight()).sum();
+            let percent = dragged.saturating_mul(100) / file.weight().max(1);
             (percent, file.meta().number, file)
         })
         .collect();

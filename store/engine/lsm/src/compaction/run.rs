@@ -360,7 +360,11 @@ impl Compaction {
         let bytes: u64 = plan.inputs.iter().map(|(_, file)| file.meta().size).sum();
         let report = JobReport {
             bytes_read: bytes / plan.parts() as u64,
-            bytes_written: tables.iter().map(|(_, file)| file.meta().size).sum(),
+            bytes_written: tables
+                .iter()
+                .flat_map(|(_, it)| it.own_files())
+                .map(|it| it.size)
+                .sum(),
         };
         Ok((report, tables))
     }
@@ -384,7 +388,11 @@ impl Compaction {
         built.sort_by_key(|(part, _)| *part);
         let added: Tables = built.into_iter().flat_map(|(_, tables)| tables).collect();
         if let Some(error) = failed {
-            let numbers: Vec<u64> = added.iter().map(|(_, f)| f.meta().number).collect();
+            let numbers: Vec<u64> = added
+                .iter()
+                .flat_map(|(_, it)| it.own_files())
+                .map(|it| it.number)
+                .collect();
             inner.remove_tables(&numbers, &error);
             return Ok(());
         }

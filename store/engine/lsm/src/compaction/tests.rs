@@ -75,6 +75,7 @@ fn meta(number: u64, range: &str, size: u64) -> FileMeta {
         deletes: 0,
         range_tombstones: 0,
         raw_bytes: size,
+        values: Default::default(),
     }
 }
 

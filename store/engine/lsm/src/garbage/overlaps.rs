@@ -89,6 +89,7 @@ impl Run<'_> {
         };
         let entry = match reader.get(user, &key::encode_seek(user, key::SEQUENCE_MAX))? {
             Lookup::Found(found) => Some(found.sequence),
+            Lookup::Reference { sequence, .. } => Some(sequence),
             Lookup::Missing => None,
             Lookup::NeedsRead => unreachable!("the read may wait"),
         };

@@ -11,13 +11,14 @@ use crate::key::{self, Kind};
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
 use crate::tree::Inner;
+use crate::values::Reference;
 use crate::version::TableFile;
 use crate::{CompactionFilter, DeadlineState, LsmError};
 
 /// Maximum number of samples of a table. A share of a fifth is then known to within 5 percentage points.
 const SAMPLES_MAX: u64 = 64;
 /// Time after its sampling at which a table counts as old.
-const OLD_AFTER: Duration = Duration::from_secs(120);
+pub(crate) const OLD_AFTER: Duration = Duration::from_secs(120);
 /// The cost of checking one sample, in bytes read: in memory, and in other tables.
 const CHECK_COST: u64 = 256;
 const LOOKUP_COST: u64 = 4 << 10;
@@ -190,11 +191,17 @@ impl Samples {
                 key::user_key(internal),
                 key::split_trailer(internal).unwrap_or_default(),
             );
-            let value = (kind == Kind::Put as u8).then_some(value);
+            let reference = Reference::of(internal, value);
+            let filter = filter
+                .filter(|it| reference.is_none_or(|reference| reference.suffices_for(*it, user)));
+            let value =
+                (kind != Kind::Delete as u8).then(|| reference.map_or(value, |it| it.header));
             entries.push(Sample {
                 key: Bytes::copy_from_slice(user),
                 sequence,
-                value_bytes: value.map(<[u8]>::len),
+                value_bytes: reference
+                    .map(|it| it.len as usize)
+                    .or(value.map(<[u8]>::len)),
                 deadline: filter.and_then(|it| it.deadline(user, value?)),
             });
         })?;

@@ -5,12 +5,14 @@
 //! same internal key, because every change has its own sequence number.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::source::{LevelIter, Source, Step};
 use crate::LsmError;
-use crate::key;
+use crate::key::{self, Kind};
+use crate::version::TableFile;
 
 /// A merging iterator over several sources. It is initially unpositioned.
 #[derive(Debug)]
@@ -51,6 +53,13 @@ impl Merge {
             Source::Level(iter) => Some(iter),
             _ => None,
         }
+    }
+
+    /// Returns the current entry's table if the entry is a reference.
+    pub(crate) fn referring_table(&self) -> Option<&Arc<TableFile>> {
+        self.level()?
+            .file()
+            .filter(|it| !it.values.is_empty() && key::kind(self.key()) == Some(Kind::Reference))
     }
 
     pub(crate) fn first(&mut self) -> Result<(), LsmError> {

@@ -221,6 +221,10 @@ impl LevelIter {
         self.table.as_ref()?.entered_block()
     }
 
+    pub(super) fn file(&self) -> Option<&Arc<TableFile>> {
+        self.files().get(self.index)
+    }
+
     fn files(&self) -> &[Arc<TableFile>] {
         &self.level[self.positions.clone()]
     }

@@ -8,6 +8,7 @@ use super::Snapshot;
 use crate::LsmError;
 use crate::key;
 use crate::table::{Lookup, PointReader, ReadPolicy, Table};
+use crate::values;
 use crate::version::TableFile;
 
 /// The result of a lookup that does not wait for a disk.
@@ -210,6 +211,13 @@ impl<'a> KeyLookup<'a> {
             .get_or_insert_with(|| key::encode_seek(self.user, self.sequence));
         self.answer = match getter.get(self.user, seek)? {
             Lookup::Found(found) => Some(resolve_version(found.sequence, found.value, self.cover)),
+            Lookup::Reference { sequence, .. } if sequence <= self.cover => Some(Cached::Missing),
+            Lookup::Reference { encoded, .. } => {
+                Some(match values::read(file, self.user, &encoded, fetch) {
+                    Err(error) if error.is_would_block() && !fetch.may_wait() => Cached::NeedsRead,
+                    read => Cached::Found(read?),
+                })
+            }
             Lookup::Missing => None,
             Lookup::NeedsRead => Some(Cached::NeedsRead),
         };

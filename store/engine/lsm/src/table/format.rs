@@ -175,6 +175,8 @@ pub(crate) struct Properties {
     pub(crate) data_blocks: u64,
     /// Bytes of user keys and values.
     pub(crate) raw_bytes: u64,
+    /// The stored size of the values to which entries refer.
+    pub(crate) referenced_bytes: u64,
     /// The oldest sequence number.
     pub(crate) smallest_sequence: u64,
     /// The newest sequence number.
@@ -196,7 +198,7 @@ pub(crate) struct Properties {
 impl Properties {
     /// Returns whether the table keeps its meaning in another tree.
     pub(crate) fn is_copyable(&self) -> bool {
-        self.entries > 0 && self.range_tombstones == 0
+        self.entries > 0 && self.range_tombstones == 0 && self.referenced_bytes == 0
     }
 
     /// Encodes the properties as pairs of tag and bytes. Decoding skips unknown tags and defaults
@@ -222,6 +224,10 @@ impl Properties {
             put_varint(&mut out, tag);
             put_bytes(&mut out, bytes);
         }
+        if self.referenced_bytes > 0 {
+            put_varint(&mut out, 10);
+            put_bytes(&mut out, &self.referenced_bytes.to_le_bytes());
+        }
         if let Some(rule) = &self.prefix_rule {
             put_varint(&mut out, 34);
             put_bytes(&mut out, &rule.encode());
@@ -246,6 +252,7 @@ impl Properties {
                 7 => properties.largest_sequence = number()?,
                 8 => properties.largest_excluded = number()? != 0,
                 9 => properties.external = number()? != 0,
+                10 => properties.referenced_bytes = number()?,
                 32 => properties.smallest = Bytes::copy_from_slice(bytes),
                 33 => properties.largest = Bytes::copy_from_slice(bytes),
                 34 => properties.prefix_rule = Some(PrefixRule::decode(bytes)?),

@@ -185,6 +185,12 @@ impl PointReader {
         let value = match Kind::from_byte(kind) {
             Some(Kind::Put) => Some(data.value()),
             Some(Kind::Delete) => None,
+            Some(Kind::Reference) => {
+                return Ok(Some(Lookup::Reference {
+                    sequence,
+                    encoded: data.value(),
+                }));
+            }
             None => {
                 let reason = Malformed("an unknown kind of entry");
                 return Err(self.table.corrupt(handle, reason));

@@ -58,6 +58,11 @@ impl ReadPolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
     Found(KeyVersion),
+    /// The key has a value in a [value file](crate::values).
+    Reference {
+        sequence: u64,
+        encoded: Bytes,
+    },
     Missing,
     NeedsRead,
 }
@@ -256,26 +261,6 @@ impl Table {
     ) -> Result<Handle, LsmError> {
         Handle::decode(&mut Reader::new(index.value_slice()))
             .map_err(|m| self.corrupt(index_handle, m))
-    }
-
-    /// Returns the approximate file offset of the user key.
-    pub(crate) fn offset_of(&self, user: &[u8]) -> u64 {
-        let target = key::encode_seek(user, key::SEQUENCE_MAX);
-        let Some(partition) = self.top.partitions.get(self.partition_at(&target)) else {
-            return self.size;
-        };
-        // The partition's index gives the block's offset. If it is unreadable, fall back to the
-        // index's own offset, which follows the partition's data.
-        if let Ok(Some(index)) = self.try_index(partition.index, ReadPolicy::Read) {
-            let mut index = BlockIter::new(index, None);
-            if index.seek(&target).is_ok()
-                && index.valid()
-                && let Ok(handle) = Handle::decode(&mut Reader::new(index.value_slice()))
-            {
-                return handle.offset;
-            }
-        }
-        partition.index.offset
     }
 
     /// Reads and verifies every block, and checks that the entries are in ascending order.

@@ -23,6 +23,28 @@ pub(super) struct Partition {
     key: [u32; 2],
     pub(super) index: Handle,
     pub(super) filter: Handle,
+    /// The size of the values to which this and all earlier partitions refer.
+    referenced: u64,
+}
+
+impl Partition {
+    /// Returns the position after the partition's data blocks.
+    pub(super) fn data_end(&self) -> u64 {
+        let next = if self.filter.is_none() {
+            self.index
+        } else {
+            self.filter
+        };
+        next.offset.saturating_add(self.referenced)
+    }
+
+    /// Returns the position after the partition.
+    pub(super) fn end(&self) -> u64 {
+        self.index
+            .offset
+            .saturating_add(self.referenced)
+            .saturating_add(self.index.len.into())
+    }
 }
 
 impl TopIndex {
@@ -46,6 +68,7 @@ impl TopIndex {
                 key: [start, end],
                 index: Handle::decode(&mut reader)?,
                 filter: Handle::decode(&mut reader)?,
+                referenced: reader.varint().unwrap_or(0),
             });
             iter.next()?;
         }

@@ -10,8 +10,10 @@ use super::block::{Block, BlockBuilder};
 use super::compress::{Codec, Compressor};
 use super::filter;
 use super::format::{self, BLOCK_TRAILER_BYTES, Footer, Handle, Properties};
+use crate::codec::put_varint;
 use crate::key::{self, Kind};
 use crate::tombstone::Fragments;
+use crate::values::Reference;
 use crate::{Compression, FilterKind, LsmError, LsmOptions};
 
 /// Bytes buffered before they are written to the file.
@@ -23,6 +25,10 @@ const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 
 /// Number of entries between the whole keys of an index partition.
 const INDEX_RESTART_INTERVAL: usize = 8;
+
+/// Referenced values count with `1 / REFERENCED_DIVISOR` towards a block's size, which bounds the
+/// error of estimates.
+const REFERENCED_DIVISOR: u64 = 64;
 
 /// The layout settings of a table.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +80,8 @@ pub(crate) struct TableWriter {
     /// The file offset at which the buffer starts.
     buffer_offset: u64,
     data: BlockBuilder,
+    /// The size of the values to which earlier blocks refer.
+    referenced_before: u64,
     /// The block of another table that `data` may turn out to equal.
     expected: Option<Arc<Block>>,
     index: BlockBuilder,
@@ -109,6 +117,7 @@ impl TableWriter {
             index: BlockBuilder::new(INDEX_RESTART_INTERVAL),
             top: BlockBuilder::new(1),
             expected: None,
+            referenced_before: 0,
             hashes: Vec::new(),
             last_key: Vec::new(),
             properties: Properties {
@@ -175,10 +184,16 @@ impl TableWriter {
         let properties = &mut self.properties;
         properties.entries += 1;
         properties.deletes += u64::from(kind == Kind::Delete as u8);
-        properties.raw_bytes += (user.len() + value.len()) as u64;
+        let (len, stored) = Reference::of(internal, value)
+            .map_or((value.len(), 0), |it| (it.len as usize, it.stored));
+        properties.raw_bytes += (user.len() + len) as u64;
+        properties.referenced_bytes += u64::from(stored);
         properties.smallest_sequence = properties.smallest_sequence.min(sequence);
         properties.largest_sequence = properties.largest_sequence.max(sequence);
-        if self.data.size() >= self.settings.block_bytes {
+        let referenced = properties.referenced_bytes - self.referenced_before;
+        if self.data.size() + (referenced / REFERENCED_DIVISOR) as usize
+            >= self.settings.block_bytes
+        {
             self.end_block()?;
         }
         Ok(())
@@ -271,6 +286,14 @@ impl TableWriter {
         };
         let mut value = Vec::new();
         handle.encode_into(&mut value);
+        let referenced = self.properties.referenced_bytes;
+        if referenced > 0 {
+            put_varint(
+                &mut value,
+                std::mem::replace(&mut self.referenced_before, referenced),
+            );
+            put_varint(&mut value, referenced);
+        }
         self.index.add(&self.last_key, &value);
         self.properties.data_blocks += 1;
         if self.index.size() >= self.settings.index_partition_bytes {
@@ -292,6 +315,9 @@ impl TableWriter {
         let mut value = Vec::new();
         index.encode_into(&mut value);
         filter.encode_into(&mut value);
+        if self.referenced_before > 0 {
+            put_varint(&mut value, self.referenced_before);
+        }
         self.top.add(&self.last_key, &value);
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::batch::{AppliedChange, OriginId};
 use crate::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::range::KeyRange;
+use crate::values::ValueUse;
 use crate::version::FileMeta;
 
 /// An atomic change to the tree's tables and applied indexes.
@@ -28,6 +29,8 @@ const TAG_ADVANCE: u64 = 3;
 const TAG_FORGET: u64 = 4;
 const TAG_LAST_SEQUENCE: u64 = 5;
 const TAG_NEXT_FILE: u64 = 6;
+/// The value files of the preceding added table.
+const TAG_VALUES: u64 = 7;
 
 /// Upper bound on the number of levels. An edit that names a deeper level is corrupt.
 const LEVELS_MAX: usize = 64;
@@ -39,6 +42,10 @@ impl VersionEdit {
             put_varint(&mut out, TAG_ADDED);
             put_varint(&mut out, *level as u64);
             encode_meta(&mut out, meta);
+            if !meta.values.is_empty() {
+                put_varint(&mut out, TAG_VALUES);
+                encode_uses(&mut out, &meta.values);
+            }
         }
         for number in &self.removed {
             put_varint(&mut out, TAG_REMOVED);
@@ -77,6 +84,15 @@ impl VersionEdit {
                         return Err(Malformed("a level is out of range"));
                     }
                     edit.added.push((level, decode_meta(&mut reader)?));
+                }
+                TAG_VALUES => {
+                    let (_, meta) = edit
+                        .added
+                        .last_mut()
+                        .ok_or(Malformed("value files without a table"))?;
+                    meta.values = (0..reader.varint()?)
+                        .map(|_| decode_use(&mut reader))
+                        .collect::<Result<_, _>>()?;
                 }
                 TAG_REMOVED => edit.removed.push(reader.varint()?),
                 TAG_ADVANCE => {
@@ -135,10 +151,31 @@ fn decode_meta(reader: &mut Reader<'_>) -> Result<FileMeta, Malformed> {
         deletes: reader.varint()?,
         range_tombstones: reader.varint()?,
         raw_bytes: reader.varint()?,
+        values: Default::default(),
         range: KeyRange {
             start: reader.owned_bytes()?,
             end: reader.owned_bytes()?,
             end_excluded: flags & 1 != 0,
         },
+    })
+}
+
+fn encode_uses(out: &mut Vec<u8>, uses: &[ValueUse]) {
+    put_varint(out, uses.len() as u64);
+    for used in uses {
+        out.extend_from_slice(&used.tag.to_le_bytes());
+        for number in [used.number, used.size, used.total_bytes, used.used_bytes] {
+            put_varint(out, number);
+        }
+    }
+}
+
+fn decode_use(reader: &mut Reader<'_>) -> Result<ValueUse, Malformed> {
+    Ok(ValueUse {
+        tag: reader.u32()?,
+        number: reader.varint()?,
+        size: reader.varint()?,
+        total_bytes: reader.varint()?,
+        used_bytes: reader.varint()?,
     })
 }

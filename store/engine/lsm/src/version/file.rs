@@ -14,6 +14,7 @@ use crate::garbage::{SampleCell, State};
 use crate::key;
 use crate::range::KeyRange;
 use crate::table::{Properties, ReadPolicy, Table, TableIter, TableSource, TableSummary};
+use crate::values::ValueUse;
 use crate::{LsmError, LsmOptions};
 
 /// A table is small if it is below `1 / SMALL_TABLE_DIVISOR` of the full table size.
@@ -43,6 +44,8 @@ pub(crate) struct FileMeta {
     pub(crate) range_tombstones: u64,
     /// Bytes of user keys and values.
     pub(crate) raw_bytes: u64,
+    /// The value files to which the table refers, by ascending number.
+    pub(crate) values: Arc<[ValueUse]>,
 }
 
 impl FileMeta {
@@ -73,6 +76,7 @@ impl FileMeta {
             deletes: properties.deletes,
             range_tombstones: properties.range_tombstones,
             raw_bytes: properties.raw_bytes,
+            values: Arc::default(),
         }
     }
 
@@ -135,6 +139,11 @@ pub(crate) struct TableFile {
     /// Set once the edit that removes the table is durable. Dropping the last reference then queues
     /// the file for removal.
     obsolete: AtomicBool,
+    /// The files of [`FileMeta::values`].
+    pub(crate) values: Vec<Arc<TableFile>>,
+    weight: u64,
+    /// Whether this is a value file whose garbage is being collected.
+    pub(crate) is_collected: std::sync::atomic::AtomicBool,
     pub(crate) samples: SampleCell,
     pub(crate) damage: DamageCell,
     /// Whether the range tombstones justify a compaction. Set by [`crate::compaction::prepare`].
@@ -143,7 +152,30 @@ pub(crate) struct TableFile {
 
 impl TableFile {
     pub(crate) fn new(meta: FileMeta, context: &Arc<FileContext>) -> Arc<TableFile> {
+        TableFile::with_values(meta, Vec::new(), context)
+    }
+
+    /// Creates the handle of a value file. Its metadata has no range and no counts.
+    pub(crate) fn for_values(used: &ValueUse, context: &Arc<FileContext>) -> Arc<TableFile> {
+        TableFile::new(
+            FileMeta::from_parts(used.number, used.size, used.tag, &Properties::default()),
+            context,
+        )
+    }
+
+    pub(crate) fn with_values(
+        meta: FileMeta,
+        values: Vec<Arc<TableFile>>,
+        context: &Arc<FileContext>,
+    ) -> Arc<TableFile> {
         Arc::new(TableFile {
+            weight: meta
+                .values
+                .iter()
+                .map(|it| it.used_bytes)
+                .fold(meta.size, u64::saturating_add),
+            values,
+            is_collected: false.into(),
             meta,
             context: context.clone(),
             table: OnceLock::new(),
@@ -156,6 +188,36 @@ impl TableFile {
 
     pub(crate) fn meta(&self) -> &FileMeta {
         &self.meta
+    }
+
+    /// Returns the size on disk, including that of the values to which the table refers.
+    pub(crate) fn weight(&self) -> u64 {
+        self.weight
+    }
+
+    /// Returns the table and the value files that were written with it.
+    pub(crate) fn own_files(&self) -> impl Iterator<Item = &FileMeta> {
+        let values = self
+            .values
+            .iter()
+            .map(|it| it.meta())
+            .filter(|it| it.number > self.meta.number);
+        values.chain([&self.meta])
+    }
+
+    /// Returns whether compactions move the values out of this value file. Small files are merged.
+    pub(crate) fn is_vacated(&self, options: &LsmOptions) -> bool {
+        self.is_collected.load(Ordering::Relaxed)
+            || self.meta.size < options.table_bytes_max / SMALL_TABLE_DIVISOR
+            || self.damage.gaps().is_some()
+    }
+
+    /// Returns the size of the table's values in files that are being collected.
+    pub(crate) fn collected_bytes(&self) -> u64 {
+        let uses = self.meta.values.iter().zip(&self.values);
+        uses.filter(|(_, it)| it.is_collected.load(Ordering::Relaxed))
+            .map(|(it, _)| it.used_bytes)
+            .sum()
     }
 
     pub(crate) fn path(&self) -> PathBuf {
@@ -204,14 +266,16 @@ impl TableFile {
 
     /// Returns the approximate number of bytes that a compaction must rewrite.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.meta
-            .size
-            .saturating_sub(self.bytes_in(&[State::Garbage]))
+        // A large share of dead values may be a small share of the table's own bytes.
+        let garbage = self
+            .bytes_in(&[State::Garbage])
+            .saturating_sub(self.weight - self.meta.size);
+        self.meta.size.saturating_sub(garbage) + self.collected_bytes()
     }
 
     /// Returns the approximate size of the entries that are known to be in one of these states.
     pub(crate) fn bytes_in(&self, states: &[State]) -> u64 {
-        (self.meta.size as f64 * self.samples.share(states)) as u64
+        (self.weight as f64 * self.samples.share(states)) as u64
     }
 
     /// Returns whether damage was ever confirmed in any table of this table's tree.

@@ -13,6 +13,7 @@ pub(crate) struct Level {
     pub(crate) files: Arc<[Arc<TableFile>]>,
     /// The tables with range tombstones or mostly deletes, in the same order.
     pub(crate) deleting: Arc<[Arc<TableFile>]>,
+    /// The sum of the tables' [weights](TableFile::weight).
     pub(crate) bytes: u64,
     pub(crate) entries: u64,
     /// The lowest file number.
@@ -36,7 +37,7 @@ impl Level {
             .filter(|it| it.meta().range_tombstones > 0 || it.meta().has_mostly_deletes());
         Ok(Level {
             deleting: deleting.cloned().collect(),
-            bytes: metas().map(|it| it.size).sum(),
+            bytes: files.iter().map(|it| it.weight()).sum(),
             entries: metas().map(|it| it.entries).sum(),
             oldest: metas().map(|it| it.number).min(),
             files: files.into(),

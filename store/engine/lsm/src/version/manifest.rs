@@ -96,6 +96,15 @@ impl ManifestState {
         Ok(())
     }
 
+    /// Returns the numbers of all tables and value files.
+    pub(crate) fn file_numbers(&self) -> BTreeSet<u64> {
+        let values = self.files.values().flat_map(|(_, it)| it.values.iter());
+        values
+            .map(|it| it.number)
+            .chain(self.files.keys().copied())
+            .collect()
+    }
+
     fn check(&self, edit: &VersionEdit) -> Result<(), Malformed> {
         let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
         if !edit

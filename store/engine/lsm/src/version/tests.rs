@@ -30,6 +30,7 @@ fn meta(number: u64) -> FileMeta {
         deletes: 1,
         range_tombstones: 2,
         raw_bytes: 90,
+        values: Default::default(),
     }
 }
 

@@ -14,7 +14,7 @@ use tinykv_lsm::{Lsm, LsmError, LsmOptions, Sequence, WriteBatch};
 use crate::ledger::append_if_asked;
 use crate::support::{
     Driver, INGEST_ORIGIN, Map, Model, ORIGINS, Step, cases, check, check_all, check_files,
-    history, option_sets, origin_of, replay, tiny,
+    history, option_sets, origin_of, replay, tiny, with_value_files,
 };
 
 const KEYS: u64 = 40;
@@ -293,14 +293,14 @@ fn run_until_final(env: &SimEnv, history: &[Step], what: &str) -> Known {
 /// space.
 #[test]
 fn a_full_disk_is_survived_without_a_restart() {
-    for seed in 0..cases(3) {
+    for (seed, options) in (0..cases(3)).flat_map(|it| [(it, tiny()), (it, with_value_files())]) {
         let history = history(seed + 90, STEPS, KEYS);
         let mut refused = 0;
         for capacity in (8 << 10..96 << 10).step_by(1500) {
             let what = format!("seed {seed}, {capacity} bytes");
             let env = SimEnv::new(seed);
             let mut driver =
-                Driver::open(&env.shared(), Path::new(DIR), tiny()).expect("room to open");
+                Driver::open(&env.shared(), Path::new(DIR), options.clone()).expect("room to open");
             let mut model = Model::default();
             env.set_capacity(Some(capacity));
             for step in &history {

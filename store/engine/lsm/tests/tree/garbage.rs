@@ -27,6 +27,10 @@ impl CompactionFilter for Deadlines {
         u64::from(value[0]) <= self.droppable.load(Relaxed)
     }
 
+    fn header_bytes(&self, _: &[u8]) -> Option<usize> {
+        Some(1)
+    }
+
     fn deadline(&self, _: &[u8], value: &[u8]) -> Option<u64> {
         (value[0] != NEVER).then_some(value[0].into())
     }
@@ -102,8 +106,15 @@ impl Tree {
 
 #[test]
 fn tables_shrink_to_the_live_data_after_any_mix_of_garbage() {
-    for seed in 0..cases(24) {
+    for seed in 0..cases(36) {
         let mut tree = Tree::new(seed);
+        // Tables and value files each tolerate a fifth of garbage.
+        let space_max = if seed % 36 < 24 {
+            1.3
+        } else {
+            tree.lsm.separate_values(4_096);
+            1.5
+        };
         // A few large values hold most bytes, so that counts of entries are misleading.
         for number in (0..2_000).map(|it| it * 7 % 2_000) {
             let deadline = if tree.random.below(4) < seed % 3 {
@@ -136,7 +147,7 @@ fn tables_shrink_to_the_live_data_after_any_mix_of_garbage() {
             .map(|(key, value)| key.len() + value.len())
             .sum::<usize>() as f64;
         assert!(
-            (tree.stored() as f64) < 1.3 * live,
+            (tree.stored() as f64) < space_max * live,
             "seed {seed}: {} for {live}",
             tree.stored()
         );

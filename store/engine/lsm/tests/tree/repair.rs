@@ -33,8 +33,13 @@ fn write(lsm: &Lsm, keys: impl Iterator<Item = u64>, value: &'static str) {
 
 /// Returns a closed tree with every key in level 0, above an older version.
 fn filled() -> SimEnv {
+    filled_with(usize::MAX)
+}
+
+fn filled_with(separate_bytes_min: usize) -> SimEnv {
     let env = SimEnv::new(1);
     let lsm = open(&env);
+    lsm.separate_values(separate_bytes_min);
     for value in ["oldest", "older", "current"] {
         lsm.settle().expect("settle");
         write(&lsm, 0..KEYS, value);
@@ -206,4 +211,39 @@ fn a_damaged_manifest_is_written_again() {
         drop(lsm);
         read(&open(&env).snapshot(), 0..KEYS).expect("read");
     }
+}
+
+#[test]
+fn damage_in_a_value_file_is_found_salvaged_and_repaired() {
+    let clean = filled_with("current".len());
+    let mut lost_in_all = 0;
+    for (path, len) in files(&clean, ".sst") {
+        for offset in (0..len).step_by(97) {
+            let env = clean.duplicate();
+            env.flip(&path, offset, 4).expect("flip");
+            let (lsm, losses) = (open(&env), tinykv_lsm::Losses::default());
+            let (mut iter, mut lost) = (
+                lsm.snapshot().salvage(&[], &[], &losses).expect("iterate"),
+                KEYS,
+            );
+            while iter.next().expect("damage is skipped") {
+                assert_eq!(iter.value(), "current");
+                lost -= 1;
+            }
+            assert!(lost == 0 || losses.all()[0].file == path);
+            lost_in_all += lost;
+            let lsm = {
+                drop((iter, lsm));
+                open(&env)
+            };
+            if lost > 0 && offset % 2 == 0 {
+                lsm.verify_ranges(&[(&key(0), &key(KEYS))])
+                    .expect("verified");
+            } else {
+                verify(&lsm);
+            }
+            repair(&lsm);
+        }
+    }
+    assert!(lost_in_all > 0);
 }

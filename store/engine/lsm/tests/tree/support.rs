@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::{Env, Prng};
 use tinykv_lsm::{
-    Cached, Compression, FilterKind, Ingest, Job, JobKind, Lsm, LsmError, LsmOptions, OriginId,
-    PrefixRule, Sequence, Snapshot, SstWriter, TableImage, WriteBatch,
+    Boundaries, Cached, Compression, FilterKind, Ingest, Job, JobKind, Lsm, LsmError, LsmOptions,
+    OriginId, PrefixRule, Sequence, Snapshot, SstWriter, TableImage, WriteBatch,
 };
 
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
@@ -130,6 +130,7 @@ pub(crate) fn option_sets() -> Vec<(&'static str, LsmOptions)> {
                 ..tiny()
             },
         ),
+        ("value files", with_value_files()),
     ]
 }
 
@@ -329,6 +330,10 @@ impl Driver {
     }
 
     pub(crate) fn step(&mut self, step: &Step) -> Result<(), LsmError> {
+        if *self.lsm.options() == with_value_files() {
+            self.lsm.separate_values(40);
+            self.lsm.align_tables(Box::new(Tens));
+        }
         match step {
             Step::Write(changes) => {
                 let mut batch = WriteBatch::new();
@@ -594,5 +599,23 @@ fn walk(snapshot: &Snapshot, map: &Map, random: &mut Prng, keys: u64, what: &str
             );
             assert_eq!(&iter.value(), *value, "{what}: value of {key:?}");
         }
+    }
+}
+
+/// The options with which a [`Driver`] stores large values beside the tree, and aligns its tables.
+pub(crate) fn with_value_files() -> LsmOptions {
+    LsmOptions {
+        table_bytes_max: 12 << 10,
+        ..tiny()
+    }
+}
+
+/// Ranges of the keys that share their first three bytes.
+#[derive(Debug)]
+pub(crate) struct Tens;
+
+impl Boundaries for Tens {
+    fn end_of(&self, key: &[u8]) -> Option<Bytes> {
+        Some([key.get(..3)?, &[0xff]].concat().into())
     }
 }
