@@ -15,6 +15,7 @@ mod cache;
 mod changes;
 mod compaction_filter;
 mod corruption;
+mod costs;
 mod crash;
 mod export;
 mod faults;

@@ -1,0 +1,129 @@
+//! Counts of the bytes and reads that large trees need, at a small scale.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use tinykv_env::{Call, Fault, Prng, SimEnv, SystemError};
+use tinykv_lsm::{Ingest, Lsm, LsmOptions, WriteBatch};
+
+use crate::support::Tens;
+
+fn key(number: u64) -> Bytes {
+    format!("k{number:05}").into()
+}
+
+fn open(env: &SimEnv) -> Lsm {
+    let options = LsmOptions {
+        memtable_bytes_max: 64 << 10,
+        level_base_bytes: 512 << 10,
+        table_bytes_max: 512 << 10,
+        cache_bytes_max: 512 << 10,
+        ..LsmOptions::default()
+    };
+    Lsm::open(env.shared(), Path::new("/tree"), options).expect("open")
+}
+
+/// Writes incompressible values, and returns the table bytes written for each byte.
+fn write(lsm: &Lsm, keys: impl Iterator<Item = u64>, value_bytes: usize) -> f64 {
+    let (before, mut random) = (lsm.statistics(), Prng::new(1));
+    for number in keys {
+        let mut value = vec![0; value_bytes];
+        random.fill(&mut value);
+        lsm.write(WriteBatch::new().put(key(number), value))
+            .expect("write");
+        lsm.settle().expect("settle");
+    }
+    let after = lsm.statistics();
+    let written = after.flush_bytes + after.compaction_write_bytes
+        - before.flush_bytes
+        - before.compaction_write_bytes;
+    written as f64 / (after.bytes_in - before.bytes_in) as f64
+}
+
+fn stored(lsm: &Lsm) -> u64 {
+    lsm.statistics().levels.iter().map(|it| it.bytes).sum()
+}
+
+#[test]
+fn sorted_keys_are_written_twice() {
+    let written = write(&open(&SimEnv::new(1)), 0..20_000, 1_000);
+    assert!(written < 2.1, "{written}");
+}
+
+#[test]
+fn compactions_do_not_copy_large_values() {
+    let (lsm, mut random) = (open(&SimEnv::new(1)), Prng::new(2));
+    lsm.separate_values(4_096);
+    assert!(write(&lsm, 0..2_000, 8_000) < 1.1);
+    let half = lsm.approximate_size(&key(500), &key(1_500));
+    assert!((7_500_000..8_600_000).contains(&half), "{half}");
+    let written = write(&lsm, (0..6_000).map(|_| random.below(2_000)), 8_000);
+    assert!(
+        written < 3.0 && stored(&lsm) < 2_000 * 8_000 * 3 / 2,
+        "{written}, {}",
+        stored(&lsm)
+    );
+}
+
+#[test]
+fn a_get_reads_one_block() {
+    let (env, mut random) = (SimEnv::new(1), Prng::new(2));
+    let lsm = open(&env);
+    write(&lsm, 0..99_000, 100);
+    let before = env.calls(&[Call::Read]);
+    for _ in 0..10_000 {
+        assert!(
+            lsm.snapshot()
+                .get(&key(random.below(99_000)))
+                .expect("get")
+                .is_some()
+        );
+    }
+    assert!(env.calls(&[Call::Read]) - before < 10_500);
+}
+
+#[test]
+fn dropping_an_aligned_range_only_removes_files() {
+    let lsm = open(&SimEnv::new(1));
+    lsm.align_tables(Box::new(Tens));
+    for _ in 0..2 {
+        write(&lsm, (0..4_000).map(|it| it * 7 % 4_000), 100);
+    }
+    let before = lsm.statistics().levels[6];
+    lsm.ingest(&Ingest {
+        drop: vec![(key(1_000), key(2_000))],
+        ..Ingest::default()
+    })
+    .expect("drop");
+    assert_eq!(
+        (before.entries, lsm.statistics().levels[6].entries),
+        (4_000, 3_000)
+    );
+}
+
+#[test]
+fn an_iterator_that_must_not_wait_gives_up_on_long_work() {
+    let lsm = open(&SimEnv::new(1));
+    let mut batch = WriteBatch::new();
+    for number in 1..5_000 {
+        batch.delete(key(number));
+    }
+    lsm.write(batch.put(key(0), "first")).expect("write");
+    let mut iter = lsm.snapshot().try_iter(&[], &[]).expect("iterate");
+    assert!(iter.next().expect("in memory"));
+    assert!(iter.next().expect_err("too many deletes").is_would_block());
+}
+
+#[test]
+fn a_busy_system_is_not_mistaken_for_a_refused_wait() {
+    let env = SimEnv::new(1);
+    let lsm = open(&env);
+    write(&lsm, 0..1_000, 100);
+    env.inject(Fault::from_nth(SystemError::Busy, 1));
+    assert!(
+        !lsm.snapshot()
+            .get(&key(0))
+            .expect_err("EAGAIN")
+            .is_would_block()
+    );
+}
