@@ -40,6 +40,7 @@ const MUST_HIT: &[&str] = &[
     "apply_parked_for_a_value",
     "crashed_inside_an_io",
     "entries_fetched_from_the_log",
+    "entries_fetched_from_the_spill",
     "late_notice",
     "split_applied",
     "merge_frozen",

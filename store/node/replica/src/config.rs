@@ -53,7 +53,8 @@ pub struct ShardConfig {
     /// Maximum bytes of log that a leader keeps for slow followers. Above it, the leader compacts
     /// its log and they get a snapshot. Default 64 MiB.
     pub log_bytes_max: u64,
-    /// Maximum bytes of log that a leader keeps for unresponsive followers. Default 16 MiB.
+    /// Maximum bytes of log that a leader keeps for unresponsive followers. Default 16 MiB. Both limits
+    /// rise to the region's size.
     pub log_bytes_silent_max: u64,
     /// Maximum number of entries by which a learner may lag and still be promoted. Default 1,024.
     pub promote_lag_max: u64,

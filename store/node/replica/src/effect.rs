@@ -6,7 +6,7 @@ use std::vec::Drain;
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_raft::{EntryId, GroupId, PeerId, SupportEpoch};
+use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, SupportEpoch};
 use tinykv_wal::Batch;
 
 use crate::effects::{
@@ -48,6 +48,8 @@ pub enum Effect<'a, R> {
     Observe(ObservedEntry),
     /// Pass records, and the messages that depend on them, to the log after those of earlier runs.
     Persist(LogWrite),
+    /// Pass the group and the index to [`tinykv_wal::Spill::retain`].
+    RetainLog(GroupId, Option<LogIndex>),
     /// Read entries from the log.
     FetchEntries(EntryFetch),
     /// Read values from the current state of the LSM.
@@ -115,7 +117,12 @@ impl<R> Effects<R> {
         for (group, peer, error) in self.damaged.drain(..) {
             shell(Effect::ReportDamage(group, peer, error))?;
         }
-        execute_each(self.region_changes.drain(..), Effect::Publish, shell)?;
+        for change in self.region_changes.drain(..) {
+            if let RegionChange::Gone { group, .. } = change {
+                self.retained_logs.push((group, None));
+            }
+            shell(Effect::Publish(change))?;
+        }
         execute_each(self.progress.drain(..), Effect::PublishApplied, shell)?;
         for (waiter, outcome) in self.replies.drain(..) {
             shell(Effect::Reply(waiter, outcome))?;
@@ -124,6 +131,9 @@ impl<R> Effects<R> {
         execute_each(self.leases.drain(..), Effect::GrantLease, shell)?;
         execute_each(self.observed.drain(..), Effect::Observe, shell)?;
         execute_each(persist, Effect::Persist, shell)?;
+        for (group, after) in self.retained_logs.drain(..) {
+            shell(Effect::RetainLog(group, after))?;
+        }
         // All LSM reads below see this run's writes.
         execute_each(self.entry_fetches.drain(..), Effect::FetchEntries, shell)?;
         execute_each(self.value_fetches.drain(..), Effect::FetchValues, shell)?;

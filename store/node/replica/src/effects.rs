@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
 use tinykv_raft::{
-    EntryId, Fetch, GroupId, PeerId, SnapshotMetadata, StepError, SupportEpoch, Term,
+    EntryId, Fetch, GroupId, LogIndex, PeerId, SnapshotMetadata, StepError, SupportEpoch, Term,
 };
 use tinykv_wal::Batch;
 
@@ -49,6 +49,8 @@ pub struct Effects<R> {
     /// The token to post back after persisting. Set if there are records or messages that wait for
     /// them, or if a replica waits for earlier records.
     pub persist: Option<PersistToken>,
+    /// Changes of the index after which other peers lack flushed entries of a group.
+    pub retained_logs: Vec<(GroupId, Option<LogIndex>)>,
     /// Entries to read from the log.
     pub entry_fetches: Vec<EntryFetch>,
     /// Values to read from the LSM, as of `apply`. Each listed group is parked until

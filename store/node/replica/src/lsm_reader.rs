@@ -57,6 +57,10 @@ impl Reader for LsmReader<'_> {
         self.snapshot().announce(key);
     }
 
+    fn size(&self, range: &KeyRange) -> u64 {
+        self.lsm.raw_bytes(&range.start, &range.end)
+    }
+
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         self.read(|snapshot| snapshot.get(key))
     }

@@ -121,6 +121,11 @@ pub trait Reader {
     /// Hints that [`Reader::get`] is about to be called for this key.
     fn prefetch(&self, _key: &[u8]) {}
 
+    /// Returns the approximate size of a range before compression, in bytes. Never does I/O.
+    fn size(&self, _range: &KeyRange) -> u64 {
+        0
+    }
+
     /// Returns the value of an engine key, reading from disk if necessary. Used only while a shard
     /// starts.
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;

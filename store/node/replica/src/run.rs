@@ -117,6 +117,7 @@ impl<R> Default for Effects<R> {
             wal: Batch::default(),
             messages_after_persist: Vec::new(),
             persist: None,
+            retained_logs: Vec::new(),
             entry_fetches: Vec::new(),
             value_fetches: Vec::new(),
             prefetches: Vec::new(),

@@ -42,17 +42,14 @@ pub(crate) struct Jobs<S: StateMachine> {
 
 impl<S: StateMachine> Jobs<S> {
     pub(crate) fn fetch_entries(&self, request: EntryFetch) {
-        let log = self.engine.log_reader();
+        let engine = self.engine.clone();
         let shards = Arc::clone(&self.shards);
         self.pool.push_resumable(Box::new(move || {
-            let fetch = &request.fetch;
-            let entries = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
-            let entries = match entries {
+            let entries = match engine.fetch(request.group, &request.fetch) {
                 Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => {
                     return JobProgress::Again;
                 }
-                // The log was truncated meanwhile, so the replica sends a snapshot instead.
-                Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
+
                 other => other.map_err(read_error),
             };
             shards.post(Event::EntriesFetched { request, entries });

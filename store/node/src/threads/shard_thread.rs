@@ -300,6 +300,7 @@ impl<S: StateMachine> ShardThread<S> {
                 self.inbox().defer_proposals();
                 self.wal.push(self.number, write);
             }
+            Effect::RetainLog(group, after) => self.engine.spill().retain(group, after),
             Effect::FetchEntries(fetch) => self.jobs.fetch_entries(fetch),
             Effect::FetchValues(fetch) => self.jobs.fetch_values(fetch),
             Effect::Prefetch(keys) => self.jobs.prefetch(keys),

@@ -224,7 +224,9 @@ impl WalThread {
         if self.spare.maybe_finish_fill(&mut self.wal).is_ok() && self.throttle.has_space() {
             self.spare.maybe_start_fill(&mut self.wal, &self.pool);
         }
-        match self.engine.maintain(&mut self.wal) {
+        let maintained = self.engine.maintain(&mut self.wal);
+        self.maybe_spill();
+        match maintained {
             Ok(maintenance) => {
                 let found = if maintenance == Maintenance::default() {
                     MaintenanceOutcome::Nothing
@@ -253,6 +255,19 @@ impl WalThread {
                 self.fatal_errors.stop(&error);
                 Err(Stopped)
             }
+        }
+    }
+
+    /// Has the pool copy the entries that peers lack. A full disk has no room for such copies.
+    fn maybe_spill(&self) {
+        if self.throttle.disk_is_low() {
+            self.engine.spill().clear();
+        }
+        if self.engine.spill().claim() {
+            let engine = self.engine.clone();
+            self.pool.push(Box::new(move || {
+                engine.spill().run(|group| engine.flushed(group))
+            }));
         }
     }
 

@@ -237,6 +237,12 @@ impl<S: StateMachine> Host<S> {
             Ok(maintenance) => maintenance,
             Err(error) => return self.engine_failure(&error).map_or(Ok(()), Err),
         };
+        if running.engine.spill().claim() {
+            running
+                .engine
+                .spill()
+                .run(|group| running.engine.flushed(group));
+        }
         if maintenance.recycled > 0 {
             context.report.probe("log_segment_recycled");
         }

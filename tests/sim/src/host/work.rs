@@ -315,6 +315,7 @@ impl<S: StateMachine> Host<S> {
                 .on_observed(context, &observed)
                 .map_err(HostError::Violation)?,
             Effect::Persist(write) => running.wal_queue.push((number, write)),
+            Effect::RetainLog(group, after) => running.engine.spill().retain(group, after),
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
             Effect::FetchValues(fetch) => self.fetch_values(context, fetch),
             Effect::Prefetch(keys) => prefetch(running, &keys),
@@ -433,9 +434,13 @@ impl<S: StateMachine> Host<S> {
             return;
         };
         context.report.probe("entries_fetched_from_the_log");
-        let fetch = request.fetch;
-        let log = running.engine.log_reader();
-        let read = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
+        let read = running.engine.fetch(request.group, &request.fetch);
+        let truncated = running.engine.log_reader().truncated(request.group);
+        if truncated.is_some_and(|it| it.index >= request.fetch.from)
+            && read.as_ref().is_ok_and(|it| !it.is_empty())
+        {
+            context.report.probe("entries_fetched_from_the_spill");
+        }
         let lacks = |error: &tinykv_wal::ReadError| match error {
             tinykv_wal::ReadError::Io(error) => is_shortage(error),
             _ => false,
@@ -448,11 +453,7 @@ impl<S: StateMachine> Host<S> {
             context.after(SPACE_WAIT, self.id, self.life, again);
             return;
         }
-        let entries = match read {
-            // The log was truncated in the meantime, so the leader sends a snapshot instead.
-            Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
-            other => other.map_err(|error| ReadError(error.to_string())),
-        };
+        let entries = read.map_err(|error| ReadError(error.to_string()));
         let event = Event::EntriesFetched { request, entries };
         context.after(FETCH_DELAY, self.id, self.life, Work::Post(Box::new(event)));
     }

@@ -15,6 +15,10 @@ const MARK_INTERVAL_BYTES: u64 = 64 << 10;
 /// log would grow by the same amount again.
 const CATCH_UP_FACTOR: u64 = 12;
 
+/// A region's size raises the allowed lag to at most this many times
+/// [`ShardConfig::log_bytes_silent_max`].
+const REGION_FACTOR_MAX: u64 = 32;
+
 /// The bounds and approximate size of the local log.
 #[derive(Debug)]
 pub(super) struct LogExtent {
@@ -33,6 +37,10 @@ pub(super) struct LogExtent {
     /// On a leader, the peers that are receiving a snapshot or still lag far behind after one, with
     /// the snapshot's last index.
     pub(super) catching_up: BTreeMap<PeerId, LogIndex>,
+    /// On a leader, the start of the log at its election. A silent peer may have all up to there.
+    pub(super) led_from: LogIndex,
+    /// The index after which the shell was last asked to retain flushed entries.
+    pub(super) retained_after: Option<LogIndex>,
 }
 
 impl LogExtent {
@@ -45,6 +53,8 @@ impl LogExtent {
             cut_bytes: 0,
             marks: VecDeque::new(),
             catching_up: BTreeMap::new(),
+            led_from: truncated.index,
+            retained_after: None,
         }
     }
 
@@ -104,23 +114,34 @@ impl LogExtent {
 
     /// Returns a leader's compaction limit: the last index that all peers have, ignoring peers that
     /// lag too far. The allowed lag is smaller for unresponsive peers, and far larger for peers
-    /// catching up after a snapshot.
+    /// catching up after a snapshot. It is
+    /// at least the region's size, up to which entries cost less than a snapshot.
     pub(super) fn leader_floor(
         &mut self,
         peers: &BTreeMap<PeerId, PeerStatus>,
         config: &ShardConfig,
+        region_bytes: &dyn Fn() -> u64,
     ) -> LogIndex {
         let mut floor = LogIndex(u64::MAX);
         for (id, peer) in peers {
             let snapshot = self.catching_up.remove(id);
-            let has = peer.matched.max(snapshot.unwrap_or_default());
+            let has = peer.matched.max(snapshot.unwrap_or(self.led_from));
             let lacks = self.bytes_after(has);
             let patience = match snapshot {
                 Some(_) => config.log_bytes_max * CATCH_UP_FACTOR,
                 None if peer.active => config.log_bytes_max,
                 None => config.log_bytes_silent_max,
             };
-            if lacks > patience {
+            let is_cheaper = || {
+                has >= self.truncated.index
+                    && lacks
+                        <= region_bytes().min(
+                            config
+                                .log_bytes_silent_max
+                                .saturating_mul(REGION_FACTOR_MAX),
+                        )
+            };
+            if lacks > patience && !is_cheaper() {
                 continue;
             }
             floor = floor.min(has);

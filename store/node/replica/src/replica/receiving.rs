@@ -179,6 +179,7 @@ impl<S: StateMachine> Replica<S> {
     /// Advances the peer's timers by one tick. `ticks` of the shard have passed since the last call.
     pub(crate) fn on_tick(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.expire_requests(run);
+        self.maybe_release_log(run);
         match &mut self.lifecycle {
             LifecycleState::Removing(wait)
             | LifecycleState::Damaged(DamagedPhase::Removing(wait)) => wait.ticks += 1,
@@ -385,16 +386,46 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_flushed(&mut self, flushed: LogIndex, run: &mut Run<'_, S::Reply>) {
         self.log.flushed = self.log.flushed.max(flushed);
         self.destroy_absorbed(run);
+        self.compact_log(run);
+    }
+
+    /// Releases the entries that were retained for other peers, once none of them lacks any.
+    fn maybe_release_log(&mut self, run: &mut Run<'_, S::Reply>) {
+        if self.log.retained_after.is_some()
+            && self
+                .raft
+                .status()
+                .peers
+                .values()
+                .all(|it| it.matched >= self.log.flushed)
+        {
+            self.compact_log(run);
+        }
+    }
+
+    fn compact_log(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.lifecycle.may_serve() || self.state.is_none() {
             return;
         }
         let floor = if self.raft.role() == Role::Leader {
             let peers = self.raft.status().peers;
-            self.log.leader_floor(&peers, run.config)
+            let region_bytes = || {
+                S::ranges(&self.region)
+                    .iter()
+                    .map(|it| run.reader.size(it))
+                    .sum()
+            };
+            self.log.leader_floor(&peers, run.config, &region_bytes)
         } else {
             self.log.catching_up.clear();
             self.log.follower_floor(run.config)
         };
+        let is_lacking =
+            self.is_leader() && (self.log.truncated.index..self.log.flushed).contains(&floor);
+        let retained = is_lacking.then_some(floor);
+        if std::mem::replace(&mut self.log.retained_after, retained) != retained {
+            run.effects.retained_logs.push((self.group, retained));
+        }
         let Some(upto) = self.log.compaction_index(self.applied.index, floor) else {
             return;
         };

@@ -385,6 +385,7 @@ impl Store {
                 self.dead.insert((destroy.group, destroy.peer));
                 self.later(now, Job::Destroy(destroy));
             }
+            Effect::RetainLog(..) => {}
             Effect::Flush => self.flush_wanted = true,
             Effect::Post(message) => {
                 let dies = matches!(message.body, LocalBody::DestroySource { recorded: Some(_) });

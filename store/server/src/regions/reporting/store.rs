@@ -185,7 +185,7 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
 fn space_stats(engine: &Engine, no_space_errors: u64) -> pdpb::SpaceStats {
     pdpb::SpaceStats {
         garbage_bytes: engine.lsm().garbage_bytes(),
-        log_bytes: engine.log_reader().file_bytes(),
+        log_bytes: engine.log_reader().file_bytes() + engine.spill().bytes(),
         reserve_bytes: DISK_RESERVE_BYTES,
         no_space_errors,
     }

@@ -9,6 +9,7 @@ const PEER: PeerId = PeerId(2);
 struct Leader {
     log: LogExtent,
     last: u64,
+    region_bytes: u64,
 }
 
 impl Leader {
@@ -20,7 +21,11 @@ impl Leader {
         };
         let mut log = LogExtent::new(upto);
         log.catching_up.insert(PEER, upto.index);
-        Leader { log, last: 10 }
+        Leader {
+            log,
+            last: 10,
+            region_bytes: 0,
+        }
     }
 
     /// Writes entries while the peer is at `matched`, and returns the last compacted index.
@@ -42,7 +47,9 @@ impl Leader {
             let last = LogIndex(self.last);
             self.log.on_append(last, 1 << 20);
             self.log.flushed = last;
-            let floor = self.log.leader_floor(&peers, &config);
+            let floor = self
+                .log
+                .leader_floor(&peers, &config, &|| self.region_bytes);
             if let Some(index) = self.log.compaction_index(last, floor) {
                 self.log.on_cut(
                     EntryId {
@@ -91,4 +98,17 @@ fn the_estimated_lag_is_close_and_is_zero_only_without_missing_entries() {
             );
         }
     }
+}
+
+#[test]
+fn a_peer_may_lag_by_the_size_of_its_region() {
+    let mut leader = Leader::sending();
+    leader.log.catching_up.clear();
+    leader.region_bytes = 200 << 20;
+    assert_eq!(leader.write(200, 0), 10);
+    assert_eq!(leader.write(1, 0), 211);
+    assert!(
+        leader.write(70, 0) > 211,
+        "the peer needs a snapshot anyway"
+    );
 }
