@@ -50,6 +50,10 @@ impl StateMachine for StoreMachine {
     type Reply = Reply;
     type Command = Command;
 
+    fn needs_upkeep(machine: &[u8]) -> bool {
+        MachineState::decode(machine).is_ok_and(|it| it.may_have_locks() || it.has_journal())
+    }
+
     fn state_key(group: GroupId) -> Bytes {
         Bytes::copy_from_slice(&space::region_state_key(group))
     }

@@ -255,7 +255,7 @@ impl<S: StateMachine> SharedState<S> {
             .expect("a node runs in an established directory");
         let env = Arc::clone(parts.dir.env());
         let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
-        let directory = Arc::<Directory>::default();
+        let directory = Arc::new(Directory::new::<S>());
         let shards = Arc::new(Shards::new(
             inboxes,
             Arc::clone(&throttle),

@@ -101,7 +101,7 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             (
                 "regions",
                 "Replicas that live here",
-                directory.all().len() as u64,
+                directory.count() as u64,
             ),
             (
                 "leaders",

@@ -42,6 +42,10 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for ObservedMachine<S> {
         S::keys_to_read(command)
     }
 
+    fn needs_upkeep(machine: &[u8]) -> bool {
+        S::needs_upkeep(machine)
+    }
+
     fn may_merge_at(border: &[u8]) -> bool {
         S::may_merge_at(border)
     }

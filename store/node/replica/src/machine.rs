@@ -48,6 +48,11 @@ pub trait StateMachine: Sized + Send + 'static {
         Vec::new()
     }
 
+    /// Returns whether frequent background tasks must visit a region with this machine data.
+    fn needs_upkeep(_machine: &[u8]) -> bool {
+        false
+    }
+
     /// Returns whether two regions that meet at this routing key may be merged.
     fn may_merge_at(_border: &[u8]) -> bool {
         true

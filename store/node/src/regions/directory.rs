@@ -4,6 +4,7 @@
 //! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
 mod questions;
+mod subsets;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,16 +17,17 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use tinykv_raft::{GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
-    LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StoreId,
-    SupportRenewal, Supporters,
+    LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StateMachine,
+    StoreId, SupportRenewal, Supporters,
 };
 use tokio::sync::watch;
 
 use super::lease::{Expiry, Lease, LeaseCell, Support};
 use super::read_cell::ReadCell;
 use super::timeline::Timeline;
-use super::traffic::Traffic;
+use super::traffic::{ActiveRegions, Traffic};
 use questions::SharedQuestions;
+use subsets::Subsets;
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,8 +110,10 @@ pub struct Directory {
     /// Entries by start key. The key includes the group id because a region and the one that
     /// replaces it may briefly both be present.
     by_start: SkipMap<(Bytes, GroupId), Arc<RegionEntry>>,
-    /// Held by a shard while it changes both maps. Readers do not take it.
-    write_lock: Mutex<()>,
+    /// Held by a shard while it changes both maps. Lookups do not take it.
+    subsets: Mutex<Subsets>,
+    upkeep_test: Option<fn(&[u8]) -> bool>,
+    active: Arc<ActiveRegions>,
     changes: watch::Sender<()>,
     timeline: Timeline,
     questions: SharedQuestions,
@@ -118,6 +122,14 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Creates an empty directory for the groups of a state machine.
+    pub fn new<S: StateMachine>() -> Directory {
+        Directory {
+            upkeep_test: Some(S::needs_upkeep),
+            ..Directory::default()
+        }
+    }
+
     /// Returns the groups' recent events.
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
@@ -160,23 +172,6 @@ impl Directory {
             .chain(later)
             .map(|it| Arc::clone(it.value()))
             .collect()
-    }
-
-    /// Returns all groups, ordered by id.
-    pub fn all(&self) -> Vec<Arc<RegionEntry>> {
-        let mut all: Vec<_> = self
-            .by_group
-            .iter()
-            .map(|it| Arc::clone(it.value()))
-            .collect();
-        all.sort_unstable_by_key(|entry| entry.group);
-        all
-    }
-
-    /// Returns the number of groups that this node leads.
-    pub fn leader_count(&self) -> usize {
-        let all = self.by_group.iter();
-        all.filter(|it| it.value().view.load().leads).count()
     }
 
     /// Subscribes to future changes. Updates of leases and of state machine state send no
@@ -330,15 +325,21 @@ impl Directory {
             return;
         };
         let mut view = RegionView::clone(&entry.view.load());
+        let needed_upkeep = self.needs_upkeep(&view);
         if let Some(published) = &mut view.state {
             *published = Arc::clone(state);
-            entry.view.store(Arc::new(view));
+            if self.needs_upkeep(&view) == needed_upkeep {
+                entry.view.store(Arc::new(view));
+            } else {
+                self.put_view(entry.group, view);
+            }
         }
     }
 
     fn put_view(&self, group: GroupId, view: RegionView) {
-        let _writing = self.write_lock.lock();
+        let mut subsets = self.subsets.lock();
         let start = |view: &RegionView| view.state.as_ref().map(|s| s.region.start.clone());
+        self.classify(&mut subsets, group, Some(&view));
         let new_start = start(&view);
         let (entry, old_start) = match self.group(group) {
             Some(entry) => {
@@ -350,7 +351,7 @@ impl Directory {
                     group,
                     lease: LeaseCell::new(),
                     reads: ReadCell::default(),
-                    traffic: Traffic::default(),
+                    traffic: Traffic::new(group, &self.active),
                     view: ArcSwap::from_pointee(view),
                 });
                 self.by_group.insert(group, Arc::clone(&entry));
@@ -369,7 +370,7 @@ impl Directory {
     }
 
     fn remove(&self, group: GroupId, peer: PeerId) {
-        let _writing = self.write_lock.lock();
+        let mut subsets = self.subsets.lock();
         let Some(entry) = self.group(group) else {
             return;
         };
@@ -387,6 +388,7 @@ impl Directory {
         });
         entry.reads.wake_readers();
         self.by_group.remove(&group);
+        self.classify(&mut subsets, group, None);
         if let Some(state) = &view.state {
             self.by_start.remove(&(state.region.start.clone(), group));
         }

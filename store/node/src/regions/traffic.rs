@@ -1,7 +1,9 @@
 //! Per-region read and write counters, updated where requests are served.
 //!
 //! Each region's directory entry has its own counters. A request updates them with a few relaxed
-//! atomic additions, takes no lock, and shares nothing with requests for other regions. The
+//! atomic additions, takes no lock, and shares nothing with requests for other regions.
+//! Only the first request after a reading lists its region as active.
+//! The
 //! counters only increase. Each reporter keeps its last reading and reports the difference, so
 //! reporters do not interfere with each other.
 //!
@@ -16,9 +18,12 @@
 
 pub mod reservoir;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tinykv_raft::GroupId;
 
 use reservoir::{Reservoir, Sample, Span};
 
@@ -68,9 +73,34 @@ impl Flow {
     }
 }
 
+/// A task that takes the new traffic of all regions.
+#[derive(Clone, Copy, Debug)]
+pub enum TrafficReader {
+    /// Heartbeats and splits by load.
+    Flows,
+    /// The dashboard's samples.
+    Dashboard,
+}
+
+/// The regions with traffic that each reader has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct ActiveRegions(Mutex<[BTreeSet<GroupId>; 2]>);
+
+impl ActiveRegions {
+    pub(super) fn take(&self, reader: TrafficReader) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.0.lock()[reader as usize])
+    }
+}
+
 /// The traffic counters of one region.
 #[derive(Debug, Default)]
 pub struct Traffic {
+    group: GroupId,
+    active: Arc<ActiveRegions>,
+    /// Whether the region is in `active` for all readers.
+    is_listed: AtomicBool,
+    /// The last reading of each reader.
+    taken: Mutex<[Flow; 2]>,
     bytes_read: AtomicU64,
     keys_read: AtomicU64,
     bytes_written: AtomicU64,
@@ -84,11 +114,38 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    pub(super) fn new(group: GroupId, active: &Arc<ActiveRegions>) -> Traffic {
+        Traffic {
+            group,
+            active: Arc::clone(active),
+            ..Traffic::default()
+        }
+    }
+
+    /// Returns the traffic since this reader's last call.
+    pub(super) fn take(&self, reader: TrafficReader) -> Flow {
+        self.is_listed.store(false, Ordering::SeqCst);
+        let flow = self.flow();
+        flow.since(&std::mem::replace(
+            &mut self.taken.lock()[reader as usize],
+            flow,
+        ))
+    }
+
+    fn maybe_list(&self) {
+        if !self.is_listed.load(Ordering::Relaxed) && !self.is_listed.swap(true, Ordering::SeqCst) {
+            for regions in &mut *self.active.0.lock() {
+                regions.insert(self.group);
+            }
+        }
+    }
+
     /// Counts read requests and the keys and bytes that they returned.
     pub fn on_read(&self, requests: u64, keys: u64, bytes: u64) {
         self.requests.fetch_add(requests, Ordering::Relaxed);
         self.keys_read.fetch_add(keys, Ordering::Relaxed);
         self.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+        self.maybe_list();
     }
 
     /// Counts a confirmed write command. Each of its keys counts as one request.
@@ -96,6 +153,7 @@ impl Traffic {
         self.requests.fetch_add(keys, Ordering::Relaxed);
         self.keys_written.fetch_add(keys, Ordering::Relaxed);
         self.bytes_written.fetch_add(bytes, Ordering::Relaxed);
+        self.maybe_list();
     }
 
     /// Returns the current values of the counters.

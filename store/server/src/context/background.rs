@@ -1,5 +1,6 @@
 //! Reads and writes of local regions for the store's own tasks, which serve no client.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,14 @@ pub(crate) fn published_state(entry: &RegionEntry) -> MachineState {
 pub(crate) fn leads_first_region(platform: &dyn Platform) -> bool {
     let first = platform.directory().find(b"");
     first.is_some_and(|entry| entry.view().leads)
+}
+
+/// Removes a task's notes on regions that this store does not lead, once it certainly has some.
+pub(crate) fn forget_unled<T>(platform: &dyn Platform, notes: &mut BTreeMap<GroupId, T>) {
+    let directory = platform.directory();
+    if notes.len() > directory.leader_count() {
+        notes.retain(|group, _| directory.group(*group).is_some_and(|it| it.view().leads));
+    }
 }
 
 /// Returns the local regions that may have records of one kind between two engine keys.

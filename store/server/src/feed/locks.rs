@@ -42,7 +42,7 @@ pub(crate) async fn run(context: StoreContext) {
             let spans: Vec<Span> = context
                 .platform
                 .directory()
-                .all()
+                .needing_upkeep()
                 .iter()
                 .filter_map(watched_keys)
                 .collect();

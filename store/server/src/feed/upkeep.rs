@@ -77,7 +77,7 @@ pub(crate) async fn run(context: StoreContext, service: FeedService) {
             state.tails.invalidate_all();
         }
         let mut before = std::mem::take(&mut regions);
-        for entry in platform.directory().all() {
+        for entry in platform.directory().needing_upkeep() {
             if published_state(&entry).has_journal() {
                 let mut upkeep = before.remove(&entry.group()).unwrap_or_default();
                 if let Some((region, commands)) = upkeep.plan(&context, &entry, policy).await {

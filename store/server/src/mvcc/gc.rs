@@ -13,7 +13,7 @@
 //! 3. Compactions drop those records. Long values are stored separately and are removed by a
 //!    command.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,12 +23,13 @@ use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_proto::kvrpcpb as pb;
+use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Gone;
 
 use crate::context::StoreContext;
-use crate::context::background::published_state;
+use crate::context::background::{forget_unled, published_state};
 use crate::context::background::{leads_first_region, propose, read_region};
 use crate::context::platform::{Platform, RegionAnswer, RegionCall};
 use crate::context::task_failures::Task;
@@ -46,7 +47,7 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 pub(crate) async fn run(context: StoreContext) {
     let platform = context.platform.as_ref();
     // The regions that are collected, each with the safe point and its applied index at that time.
-    let mut collected = BTreeSet::new();
+    let (mut collected, mut last) = (BTreeMap::new(), GroupId(0));
     while !context.stop.is_requested() {
         tokio::select! {
             biased;
@@ -63,15 +64,14 @@ pub(crate) async fn run(context: StoreContext) {
             }
         }
         if cleared > Timestamp::ZERO {
-            let before = std::mem::take(&mut collected);
-            for entry in platform.directory().all() {
-                let mark = (
-                    entry.group(),
-                    cleared,
-                    platform.engine().applied(entry.group()),
-                );
-                if before.contains(&mark) || collect(&context, &entry, cleared).await.is_some() {
-                    collected.insert(mark);
+            forget_unled(platform, &mut collected);
+            for entry in platform.directory().round_of_led(last) {
+                last = entry.group();
+                let mark = (cleared, platform.engine().applied(last));
+                if collected.get(&last) != Some(&mark)
+                    && collect(&context, &entry, cleared).await.is_some()
+                {
+                    collected.insert(last, mark);
                 }
             }
         }

@@ -149,8 +149,11 @@ struct LoadSplitter {
 impl LoadSplitter {
     fn poll(&mut self) {
         let now = self.context.platform.now();
-        let entries = self.context.platform.directory().all();
-        let found = self.context.flows.poll(entries, now);
+
+        let found = self
+            .context
+            .flows
+            .poll(self.context.platform.directory(), now);
         self.watches.retain(|_, watch| !watch.is_idle(now));
         let mut begun = 0;
         for found in found {

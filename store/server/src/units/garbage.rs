@@ -26,7 +26,7 @@ use tinykv_types::portable::draft;
 use tinykv_types::purge;
 
 use crate::context::StoreContext;
-use crate::context::background::{propose, published_state, read_region};
+use crate::context::background::{forget_unled, propose, published_state, read_region};
 use crate::context::task_failures::Task;
 use crate::raw::expiry::advance_time;
 
@@ -67,20 +67,19 @@ pub(crate) async fn run(context: StoreContext) {
             () = context.stop.requested() => return,
             () = platform.sleep(context.intervals.gc) => {}
         }
-        let mut led = platform.directory().all();
-        // Writing a page advances a region's time, so a region without a time has none.
-        led.retain(|entry| entry.view().leads && published_state(entry).time > PlacementTime(0));
-        led.sort_by_key(|entry| (entry.group() <= last, entry.group()));
-        let (mut before, mut budget) = (std::mem::take(&mut walks), LIVE_PER_ROUND_MAX);
-        let mut purge_bytes = fields::ROUND_BYTES_MAX;
-        for entry in led {
-            let mut walk = before.remove(&entry.group()).unwrap_or_default();
-            if budget > 0 {
-                last = entry.group();
-                let _retried_in_the_next_round =
-                    sweep(&context, &entry, &mut walk, &mut budget, &mut purge_bytes).await;
+        forget_unled(platform.as_ref(), &mut walks);
+        let (mut budget, mut purge_bytes) = (LIVE_PER_ROUND_MAX, fields::ROUND_BYTES_MAX);
+        for entry in platform.directory().round_of_led(last) {
+            if budget == 0 {
+                break;
             }
-            walks.insert(entry.group(), walk);
+            last = entry.group();
+            // Writing a page advances a region's time, so a region without a time has none.
+            if published_state(&entry).time > PlacementTime(0) {
+                let walk = walks.entry(last).or_default();
+                let _retried_in_the_next_round =
+                    sweep(&context, &entry, walk, &mut budget, &mut purge_bytes).await;
+            }
         }
     }
 }

@@ -243,6 +243,7 @@ impl<S: StateMachine> Host<S> {
                 .spill()
                 .run(|group| running.engine.flushed(group));
         }
+        assert!(running.directory.has_exact_subsets(), "store {}", self.id);
         if maintenance.recycled > 0 {
             context.report.probe("log_segment_recycled");
         }

@@ -85,7 +85,7 @@ pub(crate) async fn run(context: StoreContext, coordinated: ActiveTransactions) 
 async fn sweep(context: &StoreContext) -> BTreeMap<Owner, TransactionLocks> {
     let platform = &context.platform;
     let mut all = BTreeMap::<Owner, TransactionLocks>::new();
-    for entry in platform.directory().all() {
+    for entry in platform.directory().needing_upkeep() {
         // Read the epoch, then the serial, then take the snapshot, so that a `Clear` command is
         // valid for the data that was scanned.
         let (view, machine) = (entry.view(), published_state(&entry));

@@ -92,7 +92,7 @@ async fn step(checker: &Checker, schedule: Schedule) -> Option<()> {
 
 /// Returns the region of this store's pass with the lowest id above `last`.
 fn next_region(context: &RegionsContext, last: GroupId) -> Option<GroupId> {
-    let entries = context.platform.directory().all().into_iter();
+    let entries = context.platform.directory().after(last);
     let own = entries
         .filter_map(|it| it.view().state.clone())
         .filter(|state| {
@@ -103,7 +103,7 @@ fn next_region(context: &RegionsContext, last: GroupId) -> Option<GroupId> {
                 .filter(|it| it.role == PeerRole::Voter);
             state.region.peers.len() > 1 && voters.map(|it| it.store).min() == Some(context.store)
         });
-    own.map(|it| it.region.id).filter(|id| *id > last).min()
+    own.map(|it| it.region.id).next()
 }
 
 /// Has the region's leader run a check. Returns `None` if there was none.

@@ -1,9 +1,8 @@
 //! Read and write traffic for heartbeats, per region and for the whole store.
 //!
 //! Each region counts its own traffic ([`tinykv_node::regions::traffic`]). Once a second, [`Flows::poll`]
-//! polls all regions, adds their new traffic to the store's total, and finds those that have become
-//! busy enough to be reported sooner than idle ones. A region without requests costs one comparison
-//! per poll, causes no wakeup and is not reported early.
+//! polls the active regions, adds their new traffic to the store's total, and finds those that have become
+//! busy enough to be reported sooner than idle ones. A region without requests costs nothing, causes no wakeup and is not reported early.
 //!
 //! A heartbeat reports the traffic since the previous one ([`FlowBaseline`]), with the interval that it
 //! covers. Intervals are reported in whole seconds, so a heartbeat within a second of the previous
@@ -15,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_node::regions::directory::RegionEntry;
-use tinykv_node::regions::traffic::Flow;
+use tinykv_node::regions::directory::{Directory, RegionEntry};
+use tinykv_node::regions::traffic::{Flow, TrafficReader};
 use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 
@@ -102,13 +101,6 @@ impl FlowBaseline {
     }
 }
 
-/// A region's traffic at the last poll.
-#[derive(Clone, Copy, Debug, Default)]
-struct RegionFlow {
-    flow: Flow,
-    is_busy: bool,
-}
-
 /// The traffic of all regions of this store.
 #[derive(Debug, Default)]
 pub struct Flows {
@@ -118,7 +110,7 @@ pub struct Flows {
 #[derive(Debug, Default)]
 struct PollState {
     at: Duration,
-    regions: BTreeMap<GroupId, RegionFlow>,
+    busy: BTreeSet<GroupId>,
     total: Flow,
 }
 
@@ -134,42 +126,32 @@ pub struct FlowUpdate {
 }
 
 impl Flows {
-    /// Polls all regions, and returns those that have new traffic or were busy at the previous
-    /// poll.
-    pub fn poll(&self, entries: Vec<Arc<RegionEntry>>, now: Duration) -> Vec<FlowUpdate> {
-        let looks = &mut *self.last_poll.lock();
-        let time = now.saturating_sub(looks.at);
-        looks.at = now;
+    /// Returns the regions that have new traffic or were busy at the previous poll.
+    pub fn poll(&self, directory: &Directory, now: Duration) -> Vec<FlowUpdate> {
+        let state = &mut *self.last_poll.lock();
+        let time = now.saturating_sub(std::mem::replace(&mut state.at, now));
+        let were_busy = std::mem::take(&mut state.busy);
+        let idle = were_busy
+            .iter()
+            .filter_map(|it| Some((directory.group(*it)?, Flow::default())));
+        let regions = idle.chain(directory.take_traffic(TrafficReader::Flows));
         let mut found = Vec::new();
-        for entry in &entries {
-            let flow = entry.traffic().flow();
-            let last = looks.regions.entry(entry.group()).or_default();
-            let (added, was_busy) = (flow.since(&last.flow), last.is_busy);
-            if added == Flow::default() && !was_busy {
-                last.flow = flow;
-                continue;
-            }
-            let added = Interval { flow: added, time };
-            let is_busy = added.is_busy();
-            *last = RegionFlow { flow, is_busy };
-            looks.total = looks.total.plus(&added.flow);
+        for (group, (entry, flow)) in BTreeMap::from_iter(regions.map(|it| (it.0.group(), it))) {
+            let added = Interval { flow, time };
+            state.total = state.total.plus(&flow);
+            state.busy.extend(added.is_busy().then_some(group));
             found.push(FlowUpdate {
-                entry: Arc::clone(entry),
+                entry,
                 added,
-                has_become_busy: is_busy && !was_busy,
+                has_become_busy: added.is_busy() && !were_busy.contains(&group),
             });
-        }
-        if looks.regions.len() > entries.len() {
-            let there: BTreeSet<GroupId> = entries.iter().map(|entry| entry.group()).collect();
-            looks.regions.retain(|group, _| there.contains(group));
         }
         found
     }
 
     /// Returns whether a region was busy at the last poll.
     pub fn is_busy(&self, group: GroupId) -> bool {
-        let looks = self.last_poll.lock();
-        looks.regions.get(&group).is_some_and(|known| known.is_busy)
+        self.last_poll.lock().busy.contains(&group)
     }
 
     /// Returns the cumulative traffic of all regions as of the last poll, including regions that
@@ -181,7 +163,7 @@ impl Flows {
 
 #[cfg(test)]
 mod tests {
-    use tinykv_node::regions::directory::Directory;
+
     use tinykv_raft::PeerId;
     use tinykv_replica::{Region, RegionChange, RegionState};
 
@@ -213,7 +195,7 @@ mod tests {
         let flows = Flows::default();
         let group = |id| directory.group(GroupId(id)).expect("is there");
         let look = |seconds: u32| {
-            let found = flows.poll(directory.all(), SECOND * seconds);
+            let found = flows.poll(&directory, SECOND * seconds);
             let told = |found: &FlowUpdate| (found.entry.group().0, found.has_become_busy);
             found.iter().map(told).collect::<Vec<_>>()
         };
@@ -230,7 +212,11 @@ mod tests {
         assert_eq!(total.bytes_written, 3 * BUSY_BYTES_PER_S);
         assert_eq!((total.bytes_read, total.requests), (10, 3));
         group(3).traffic().on_read(7, 7, 0);
-        flows.poll(vec![group(3)], SECOND * 7);
+        directory.apply(&RegionChange::Gone {
+            group: GroupId(1),
+            peer: group(1).view().peer,
+        });
+        flows.poll(&directory, SECOND * 7);
         assert_eq!(flows.total().requests, 10, "what is gone still counts");
     }
 

@@ -67,7 +67,7 @@ fn find_leaderless_peers(
     let without = context
         .platform
         .directory()
-        .all()
+        .leaderless()
         .into_iter()
         .filter_map(|entry| {
             let view = entry.view();

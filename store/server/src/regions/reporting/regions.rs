@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 
 use super::flows::FlowBaseline;
 use super::order::{Order, OrderError, Task, parse_order};
-use super::schedule::ActivityLevel;
+use super::schedule::{ActivityLevel, DueTimes};
 use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
 use crate::regions::RegionsContext;
@@ -33,7 +33,7 @@ const REGIONS_AT_ONCE: usize = 128;
 /// leader.
 pub(crate) async fn run(context: RegionsContext) {
     let mut reporter = Reporter {
-        due: BTreeMap::new(),
+        due: DueTimes::default(),
         last_order_at: BTreeMap::new(),
         reported: BTreeMap::new(),
         context,
@@ -66,7 +66,7 @@ pub(crate) async fn run(context: RegionsContext) {
 struct Reporter {
     context: RegionsContext,
     /// The time of the next heartbeat of each region led here.
-    due: BTreeMap<GroupId, Duration>,
+    due: DueTimes,
     /// The time at which each region last received an order.
     last_order_at: BTreeMap<GroupId, Duration>,
     /// The last reported traffic of each region led here.
@@ -125,22 +125,22 @@ impl Reporter {
     /// Returns the time until the next heartbeat is due.
     fn until_due(&self) -> Duration {
         let now = self.context.platform.now();
-        let next = self.due.values().min();
+        let next = self.due.iter().next().map(|(at, _)| at);
         let wait = next.map_or(Duration::MAX, |at| at.saturating_sub(now));
         wait.max(POLL_INTERVAL)
     }
 
     async fn send_due(&mut self, heartbeats: &Heartbeats) {
         let now = self.context.platform.now();
-        let due = self.due.iter().filter(|(_, at)| **at <= now);
-        let due: Vec<GroupId> = due.map(|(group, _)| *group).collect();
+        let due = self.due.iter().take_while(|(at, _)| *at <= now);
+        let due: Vec<GroupId> = due.map(|(_, group)| group).collect();
         for groups in due.chunks(REGIONS_AT_ONCE) {
             let mut statuses = self.context.platform.statuses_of(groups).await;
             for group in groups {
                 let status = statuses.remove(group);
                 match self.send(*group, status, now, heartbeats) {
                     SendOutcome::Queued(at) => self.due.insert(*group, at),
-                    SendOutcome::NotLedHere => self.due.remove(group),
+                    SendOutcome::NotLedHere => self.due.remove(*group),
                     // The heartbeat remains due.
                     SendOutcome::NoRoom => return,
                 };

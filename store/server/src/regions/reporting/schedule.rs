@@ -1,5 +1,6 @@
 //! The heartbeat schedule of a region.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_raft::GroupId;
@@ -18,6 +19,32 @@ pub(super) enum ActivityLevel {
     Busy,
     /// The region is neither changing nor busy.
     Idle,
+}
+
+/// The time of each region's next heartbeat.
+#[derive(Default)]
+pub(super) struct DueTimes {
+    by_group: BTreeMap<GroupId, Duration>,
+    by_time: BTreeSet<(Duration, GroupId)>,
+}
+
+impl DueTimes {
+    pub(super) fn insert(&mut self, group: GroupId, at: Duration) {
+        self.remove(group);
+        self.by_group.insert(group, at);
+        self.by_time.insert((at, group));
+    }
+
+    pub(super) fn remove(&mut self, group: GroupId) {
+        if let Some(at) = self.by_group.remove(&group) {
+            self.by_time.remove(&(at, group));
+        }
+    }
+
+    /// Returns the times and their regions, earliest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Duration, GroupId)> {
+        self.by_time.iter().copied()
+    }
 }
 
 impl ActivityLevel {

@@ -204,7 +204,7 @@ fn stats(context: &RegionsContext, started: Duration, told: Option<Interval>) ->
             0
         });
     let flow = told.map(|told| told.flow).unwrap_or_default();
-    let count = u32::try_from(platform.directory().all().len()).unwrap_or(u32::MAX);
+    let count = u32::try_from(platform.directory().count()).unwrap_or(u32::MAX);
     pdpb::StoreStats {
         store_id: context.store.0,
         capacity: used + available,

@@ -2,7 +2,6 @@
 //! locks.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::mem::{replace, take};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,12 +11,12 @@ use parking_lot::Mutex;
 use tinykv_keys::engine::Kind;
 use tinykv_keys::memcomparable;
 use tinykv_lsm::LsmError;
-use tinykv_node::regions::traffic::Flow;
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::regions::traffic::{Flow, TrafficReader};
 use tinykv_proto::explain::{
     Bucket, OldLocksRequest, OldLocksResponse, RegionTraffic, SampleRequest, SampleResponse,
     activity_server,
 };
-use tinykv_raft::GroupId;
 use tinykv_transaction::record::Lock;
 use tonic::{Request, Response, Status};
 
@@ -39,7 +38,6 @@ pub(crate) struct Samples {
 struct Counters {
     at: Duration,
     latencies: Vec<Bucket>,
-    flows: BTreeMap<GroupId, Flow>,
 }
 
 impl Samples {
@@ -54,16 +52,9 @@ impl Samples {
 
 impl Counters {
     fn read(activity: &Activity, context: &StoreContext) -> Counters {
-        let flows = context
-            .platform
-            .directory()
-            .all()
-            .into_iter()
-            .map(|it| (it.group(), it.traffic().flow()));
         Counters {
             at: context.platform.now(),
             latencies: activity.latencies.buckets(),
-            flows: flows.collect(),
         }
     }
 }
@@ -84,15 +75,16 @@ impl activity_server::Activity for Samples {
                 calls: now.calls - before.calls,
                 reads: now.reads - before.reads,
             });
-        let traffic = |(group, flow): (&GroupId, &Flow)| {
+        let traffic = |(entry, flow): (Arc<RegionEntry>, Flow)| {
+            let group = entry.group();
             let Flow {
                 keys_read,
                 keys_written,
                 ..
-            } = flow.since(&before.flows.get(group).copied().unwrap_or_default());
+            } = flow;
             let mut clients: Vec<_> = callers
-                .range((*group, String::new())..)
-                .take_while(|(it, _)| it.0 == *group)
+                .range((group, String::new())..)
+                .take_while(|(it, _)| it.0 == group)
                 .collect();
             clients.sort_by_key(|(_, calls)| Reverse(**calls));
             let clients = clients
@@ -111,7 +103,14 @@ impl activity_server::Activity for Samples {
             over_ms: now.at.saturating_sub(before.at).as_millis() as u64,
             latencies: latencies.filter(|it| it.calls > 0).collect(),
             failed_calls: self.activity.failed.swap(0, Ordering::Relaxed),
-            regions: now.flows.iter().filter_map(traffic).collect(),
+            regions: self
+                .context
+                .platform
+                .directory()
+                .take_traffic(TrafficReader::Dashboard)
+                .into_iter()
+                .filter_map(traffic)
+                .collect(),
         }))
     }
 
