@@ -147,6 +147,11 @@ pub(crate) fn run(
     };
     inner.commit_or_remove(edit, added, memtables, None)?;
     inner.counters.record_flush(&report);
+    for range in tombstones.iter() {
+        inner
+            .survey
+            .on_resized([range.start.clone(), range.end.clone()]);
+    }
     Ok(report)
 }
 

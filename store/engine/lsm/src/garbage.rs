@@ -153,7 +153,8 @@ impl Lsm {
     }
 
     /// Returns the first and last keys of the ranges in which compactions or new garbage have changed
-    /// [`Lsm::live_in_tables`] since the last call. Flushes and ingests are not reported.
+    /// [`Lsm::live_in_tables`] since the last call. Flushes report only their range
+    /// deletes, and ingests nothing.
     pub fn take_resized(&self) -> Vec<[Bytes; 2]> {
         self.inner.survey.take_resized()
     }

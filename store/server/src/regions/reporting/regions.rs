@@ -20,6 +20,7 @@ use super::schedule::{ActivityLevel, DueTimes};
 use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
 use crate::regions::RegionsContext;
+use crate::regions::splitting::sizes::bytes_written;
 use crate::regions::splitting::{SplitPoints, SplitReason};
 
 /// Maximum number of queued heartbeats. Further ones are sent later.
@@ -183,10 +184,11 @@ impl Reporter {
 
     fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
         let region = &status.state.as_ref()?.region;
-        let contents = self
-            .context
-            .sizes
-            .contents(self.context.platform.lsm(), region);
+        let contents = self.context.sizes.contents(
+            self.context.platform.lsm(),
+            region,
+            bytes_written(self.context.platform.as_ref(), region.id),
+        );
         let mut heartbeat = heartbeat(status, region, self.context.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
         heartbeat.set_split_refusal(self.context.splitter.take_refusal(region.id));

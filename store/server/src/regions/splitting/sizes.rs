@@ -3,6 +3,9 @@
 //! A region's live data in tables is measured again only after a flush of its writes, after a compaction
 //! or new garbage in its range, or when its heartbeat finds no current measurement. Its size also includes
 //! memtables. Those are not compressed yet, so only tables cause a split.
+//!
+//! Scattered writes put every region into every flush, so a large region keeps its measurement until
+//! it has received a sixteenth of its size.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +35,10 @@ const CROSSED_FACTOR_MAX: u64 = 4;
 /// Maximum number of regions that one scan measures for compactions and garbage.
 const RESIZED_MAX: usize = 256;
 
+/// From `LARGE_BYTES` on, a region is measured again after growing by `1 / GROWTH_DIVISOR`.
+const LARGE_BYTES: u64 = 16 << 20;
+const GROWTH_DIVISOR: u64 = 16;
+
 /// The live contents in tables of the regions led here, as last measured.
 #[derive(Debug, Default)]
 pub struct Sizes {
@@ -45,14 +52,16 @@ pub struct Sizes {
 struct Measurement {
     flushed: u64,
     version: u64,
-    /// Whether memtables held keys of the region.
-    has_unflushed: bool,
+    /// The region's bytes in memtables.
+    unflushed_bytes: u64,
+    /// The value of [`bytes_written`].
+    written: u64,
     contents: Contents,
 }
 
 impl Sizes {
     /// Returns a region's live contents, including memtables. May read index blocks.
-    pub(crate) fn contents(&self, lsm: &Lsm, region: &Region) -> Contents {
+    pub(crate) fn contents(&self, lsm: &Lsm, region: &Region, written: u64) -> Contents {
         let origin = OriginId(region.id.0);
         let flushed = lsm.flushed_of(origin);
         let unflushed = (lsm.applied(origin) > flushed).then(|| space::sized_ranges(region));
@@ -63,11 +72,12 @@ impl Sizes {
             .sum();
         let known = self.known.lock().get(&region.id).copied();
         let current = known.filter(|it| {
-            (it.flushed, it.version) == (lsm.flushed_of(origin), region.epoch.version)
+            it.version == region.epoch.version
+                && (it.flushed == lsm.flushed_of(origin) || it.is_close(written))
         });
         let in_tables = current.unwrap_or_else(|| {
             self.wanted.lock().insert(region.id);
-            Measurement::take(lsm, region)
+            Measurement::take(lsm, region, written)
         });
         [in_memory, in_tables.contents].into_iter().sum()
     }
@@ -76,7 +86,7 @@ impl Sizes {
     /// memtables were written by another group, so their flush need not advance its flushed index.
     fn awaiting_flush(&self) -> Vec<GroupId> {
         let known = self.known.lock();
-        let waiting = known.iter().filter(|(_, it)| it.has_unflushed);
+        let waiting = known.iter().filter(|(_, it)| it.unflushed_bytes > 0);
         waiting.map(|(group, _)| *group).collect()
     }
 
@@ -87,13 +97,24 @@ impl Sizes {
 }
 
 impl Measurement {
-    fn take(lsm: &Lsm, region: &Region) -> Measurement {
+    /// Returns whether the writes since the measurement are too few to matter.
+    fn is_close(&self, written: u64) -> bool {
+        let (bytes, added) = (
+            self.contents.bytes,
+            written.abs_diff(self.written) + self.unflushed_bytes,
+        );
+        bytes >= LARGE_BYTES && added < bytes / GROWTH_DIVISOR
+    }
+
+    fn take(lsm: &Lsm, region: &Region, written: u64) -> Measurement {
         Measurement {
             flushed: lsm.flushed_of(OriginId(region.id.0)),
             version: region.epoch.version,
-            has_unflushed: space::sized_ranges(region)
+            written,
+            unflushed_bytes: space::sized_ranges(region)
                 .iter()
-                .any(|it| lsm.live_in_memory(&it.start, &it.end).bytes > 0),
+                .map(|it| lsm.live_in_memory(&it.start, &it.end).bytes)
+                .sum(),
             contents: space::sized_ranges(region)
                 .iter()
                 .map(|it| lsm.live_in_tables(&it.start, &it.end))
@@ -116,7 +137,16 @@ pub async fn run(context: RegionsContext, split_size: u64) {
         let mut outdated = std::mem::take(&mut *context.sizes.wanted.lock());
         let flushed = flushes.take_advanced(platform.lsm());
         if !flushed.is_empty() {
-            outdated.extend(flushed.into_keys().chain(context.sizes.awaiting_flush()));
+            let has_grown = |group: &GroupId| {
+                let known = context.sizes.known.lock().get(group).copied();
+                !known.is_some_and(|it| it.is_close(bytes_written(platform, *group)))
+            };
+            outdated.extend(
+                flushed
+                    .into_keys()
+                    .chain(context.sizes.awaiting_flush())
+                    .filter(has_grown),
+            );
         }
         outdated.extend(backlog.drain(backlog.len().saturating_sub(RESIZED_MAX)..));
         check_sizes(&context, outdated, split_size).await;
@@ -126,6 +156,14 @@ pub async fn run(context: RegionsContext, split_size: u64) {
         () = platform.sleep(CHECK_INTERVAL) => {}
         }
     }
+}
+
+/// Returns the size of all commands that this store has written as a region's leader.
+pub(crate) fn bytes_written(platform: &dyn Platform, group: GroupId) -> u64 {
+    platform
+        .directory()
+        .group(group)
+        .map_or(0, |it| it.traffic().flow().bytes_written)
 }
 
 /// Returns the regions that compactions or garbage may have changed since the last call.
@@ -152,12 +190,18 @@ async fn check_sizes(context: &RegionsContext, outdated: BTreeSet<GroupId>, spli
     if led.is_empty() {
         return;
     }
-    let lsm = platform.lsm().clone();
+    let shared = Arc::clone(&context.platform);
     let measure = move || {
-        Vec::from_iter(
-            led.into_iter()
-                .map(|it| (Measurement::take(&lsm, &it.region), it)),
-        )
+        Vec::from_iter(led.into_iter().map(|it| {
+            (
+                Measurement::take(
+                    shared.lsm(),
+                    &it.region,
+                    bytes_written(shared.as_ref(), it.region.id),
+                ),
+                it,
+            )
+        }))
     };
     let mut begun = 0;
     for (measurement, state) in platform.on_pool(measure).await.unwrap_or_default() {
@@ -218,6 +262,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_large_region_keeps_its_measurement_until_it_has_grown_by_a_sixteenth() {
+        let contents = Contents {
+            bytes: 64 << 20,
+            entries: 1,
+        };
+        let known = Measurement {
+            flushed: 1,
+            version: 1,
+            unflushed_bytes: 1 << 20,
+            written: 10 << 20,
+            contents,
+        };
+        assert!(known.is_close(12 << 20) && !known.is_close(13 << 20));
+    }
+
+    #[test]
     fn only_changed_regions_are_measured_again() {
         let lsm = Lsm::open(
             SimEnv::new(1).shared(),
@@ -228,11 +288,11 @@ mod tests {
         let (sizes, mut region) = (Sizes::default(), Region::default());
         // Returns the number of keys, and whether the tables were measured.
         let report = |region: &Region| {
-            let keys = sizes.contents(&lsm, region).entries;
+            let keys = sizes.contents(&lsm, region, 0).entries;
             sizes
                 .known
                 .lock()
-                .insert(region.id, Measurement::take(&lsm, region));
+                .insert(region.id, Measurement::take(&lsm, region, 0));
             (keys, sizes.wanted.lock().remove(&region.id))
         };
         assert_eq!(report(&region), (0, true), "new here");
