@@ -82,12 +82,8 @@ impl PeerCensus {
         let mut stores: BTreeMap<StoreId, ExpectedPeers> = stores
             .map(|store| (store.id, ExpectedPeers::default()))
             .collect();
-        for known in view.regions.values() {
-            for peer in &known.region.peers {
-                let expected = stores.entry(peer.store).or_default();
-                let presence = &mut expected.presence;
-                presence.add(known.region.id, peer.id, known.region.epoch);
-            }
+        for (store, digest) in view.regions.digests() {
+            stores.entry(store).or_default().presence = digest;
         }
         PeerCensus { since: now, stores }
     }

@@ -33,8 +33,10 @@ pub(super) struct Band {
 }
 
 pub(super) fn from_samples(view: &ClusterView, answers: &[(StoreId, SampleResponse)]) -> Vec<Band> {
-    let mut all: Vec<_> = view.regions.values().map(|it| &it.region).collect();
-    all.sort_by_key(|region| &region.start);
+    if answers.iter().all(|(_, it)| it.regions.is_empty()) {
+        return Vec::new();
+    }
+    let all: Vec<_> = view.regions.in_key_order().map(|it| &it.region).collect();
     let mut busy = Vec::new();
     for (store, answer) in answers {
         for traffic in &answer.regions {

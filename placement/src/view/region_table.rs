@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use tinykv_raft::GroupId;
-use tinykv_replica::StoreId;
+use tinykv_replica::{Peer, PeerDigest, RegionEpoch, StoreId};
 
 use super::{Counts, RegionView};
 
@@ -24,6 +24,7 @@ struct Indexes {
     by_store: BTreeMap<StoreId, BTreeSet<GroupId>>,
     leader_counts: BTreeMap<StoreId, u32>,
     store_bytes: BTreeMap<StoreId, u64>,
+    digests: BTreeMap<StoreId, PeerDigest>,
     /// The regions with work, by its binary logarithm, which seldom changes.
     by_work: BTreeSet<(u32, GroupId)>,
     /// The work of each store's peers, and of all leaders, in KiB per second.
@@ -34,7 +35,8 @@ struct Indexes {
 /// The indexed fields of a region.
 struct Entry {
     start: Bytes,
-    stores: Vec<StoreId>,
+    peers: Vec<Peer>,
+    epoch: RegionEpoch,
     leader: Option<StoreId>,
     bytes: u64,
     /// The work of the leader and of each follower.
@@ -135,6 +137,24 @@ impl RegionTable {
         self.indexes().leader_work_kib
     }
 
+    /// Returns all regions in key order.
+    pub fn in_key_order(&self) -> impl Iterator<Item = &RegionView> {
+        self.indexes()
+            .by_start
+            .iter()
+            .map(|(_, id)| &self.by_id[id])
+    }
+
+    /// Returns the digest of every store that has a peer.
+    pub fn digests(&self) -> impl Iterator<Item = (StoreId, PeerDigest)> {
+        let indexes = self.indexes();
+        indexes
+            .digests
+            .iter()
+            .filter(|(store, _)| !indexes.by_store[store].is_empty())
+            .map(|(store, it)| (*store, *it))
+    }
+
     /// Returns the counts of every store that has a peer or a leader.
     pub(super) fn counts(&self) -> impl Iterator<Item = (StoreId, Counts)> {
         let indexes = self.indexes();
@@ -198,7 +218,9 @@ impl std::ops::DerefMut for RegionTable {
 
 impl Indexes {
     fn replace(&mut self, id: GroupId, old: Entry, new: Entry) {
-        if (&old.start, &old.stores, old.leader) != (&new.start, &new.stores, new.leader) {
+        if (&old.start, &old.peers, old.epoch, old.leader)
+            != (&new.start, &new.peers, new.epoch, new.leader)
+        {
             self.remove(id, old);
             self.add(id, new);
             return;
@@ -207,12 +229,12 @@ impl Indexes {
             self.change_work(id, &old, new.work_kib);
         }
         if old.bytes != new.bytes {
-            self.change_bytes(&old.stores, old.bytes, new.bytes);
+            self.change_bytes(&old.peers, old.bytes, new.bytes);
         }
     }
 
-    fn change_bytes(&mut self, stores: &[StoreId], old: u64, new: u64) {
-        for store in stores {
+    fn change_bytes(&mut self, peers: &[Peer], old: u64, new: u64) {
+        for Peer { store, .. } in peers {
             let sum = self.store_bytes.entry(*store).or_default();
             *sum = sum.wrapping_add(new).wrapping_sub(old);
         }
@@ -224,7 +246,7 @@ impl Indexes {
             *sum = *sum + u64::from(new[role]) - u64::from(old.work_kib[role])
         };
         change(&mut self.leader_work_kib, 0);
-        for store in &old.stores {
+        for Peer { store, .. } in &old.peers {
             change(
                 self.store_work_kib.entry(*store).or_default(),
                 usize::from(old.leader != Some(*store)),
@@ -242,9 +264,16 @@ impl Indexes {
     fn add(&mut self, id: GroupId, mut entry: Entry) {
         let work_kib = std::mem::take(&mut entry.work_kib);
         self.change_work(id, &entry, work_kib);
-        self.change_bytes(&entry.stores, 0, entry.bytes);
+        self.change_bytes(&entry.peers, 0, entry.bytes);
         self.by_start.insert((entry.start, id));
-        for store in entry.stores {
+        for Peer {
+            id: peer, store, ..
+        } in entry.peers
+        {
+            self.digests
+                .entry(store)
+                .or_default()
+                .add(id, peer, entry.epoch);
             self.by_store.entry(store).or_default().insert(id);
         }
         if let Some(store) = entry.leader {
@@ -254,9 +283,16 @@ impl Indexes {
 
     fn remove(&mut self, id: GroupId, entry: Entry) {
         self.change_work(id, &entry, [0, 0]);
-        self.change_bytes(&entry.stores, entry.bytes, 0);
+        self.change_bytes(&entry.peers, entry.bytes, 0);
         self.by_start.remove(&(entry.start, id));
-        for store in entry.stores {
+        for Peer {
+            id: peer, store, ..
+        } in entry.peers
+        {
+            self.digests
+                .entry(store)
+                .or_default()
+                .remove(id, peer, entry.epoch);
             self.by_store.entry(store).or_default().remove(&id);
         }
         if let Some(store) = entry.leader {
@@ -269,7 +305,8 @@ impl Entry {
     fn of(known: &RegionView) -> Entry {
         Entry {
             start: known.region.start.clone(),
-            stores: known.region.peers.iter().map(|it| it.store).collect(),
+            peers: known.region.peers.clone(),
+            epoch: known.region.epoch,
             leader: known.leader.map(|it| it.store),
             bytes: known.stats.size_bytes,
             work_kib: known.flow.last_work().kib(),

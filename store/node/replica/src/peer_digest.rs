@@ -20,6 +20,13 @@ impl PeerDigest {
         let mixed = parts.into_iter().fold(0, |sum, part| mix(sum ^ part));
         self.0 = self.0.wrapping_add(mixed);
     }
+
+    /// Removes a peer that was added.
+    pub fn remove(&mut self, region: GroupId, peer: PeerId, epoch: RegionEpoch) {
+        let mut one = PeerDigest::default();
+        one.add(region, peer, epoch);
+        self.0 = self.0.wrapping_sub(one.0);
+    }
 }
 
 /// One step of SplitMix64.
