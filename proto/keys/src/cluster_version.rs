@@ -93,3 +93,6 @@ pub const RAISED_EPOCHS_FROM: u32 = 8;
 
 /// An administrator's drain of a replaced store outlasts that store's return.
 pub const LASTING_DRAINS_FROM: u32 = 8;
+
+/// Snapshots that carry the files of tables.
+pub const COPIED_TABLES_FROM: u32 = 8;

@@ -25,6 +25,11 @@ pub trait Hooks: Send + Sync + 'static {
         false
     }
 
+    /// Returns whether all processes of the cluster accept snapshots with copied tables.
+    fn sends_tables(&self) -> bool {
+        false
+    }
+
     /// Returns placement's time at the monotonic time `now`, in milliseconds, or 0 if it is unknown.
     fn time_ms(&self, _now: Duration) -> u64 {
         0

@@ -4,6 +4,7 @@
 //! [`splitting`] splits a region on request (`split_call`) or by size, and [`load_split`] by load.
 //! [`consistency`] compares the replicas of a region, and [`integrity`] searches for damage.
 
+mod boundaries;
 pub mod changed;
 pub mod consistency;
 pub mod integrity;

@@ -30,7 +30,7 @@ pub(crate) fn ingest(
     ingestion: &Ingestion<'_>,
 ) -> Result<(), EngineError> {
     let state = ingestion.state.encode();
-    let tables = files.complete(ingestion.handle, &ingestion.state_key, &state)?;
+    let [copies, tables] = files.complete(ingestion.handle, &ingestion.state_key, &state)?;
     // Flush first, so that the tree on disk stays a prefix of the applied writes across all groups.
     // Otherwise a parent's split could be replayed over its child's newer state.
     engine.lsm().flush()?;
@@ -39,7 +39,7 @@ pub(crate) fn ingest(
         files: tables,
         applied: Some((OriginId(ingestion.group.0), ingestion.snapshot.index.0)),
     };
-    engine.install(ingestion.group, ingestion.snapshot, &ingest)
+    engine.install_over(ingestion.group, ingestion.snapshot, &copies, &ingest)
 }
 
 /// Durably drops the data of a destroyed peer.

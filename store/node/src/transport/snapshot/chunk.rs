@@ -4,6 +4,18 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 const FORMAT: u8 = 1;
 
+/// The length that stands for a missing key or value.
+const ABSENT: u32 = u32::MAX;
+
+/// An element of a chunk, encoded as a pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Item<'a> {
+    /// A key and its value, or a key to remove from the copied tables.
+    Change(&'a [u8], Option<&'a [u8]>),
+    /// The next bytes of a copied table's file. No bytes end the file.
+    Table(&'a [u8]),
+}
+
 /// The totals of a whole snapshot, computed by both the sender and the receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
@@ -59,11 +71,16 @@ pub(super) struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
-        for part in [key, value] {
-            let len = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
-            self.out.put_u32_le(len);
-            self.out.put_slice(part);
+    pub(super) fn add(&mut self, item: Item<'_>) {
+        let parts = match item {
+            Item::Change(key, value) => [Some(key), value],
+            Item::Table(bytes) => [None, Some(bytes)],
+        };
+        for part in parts {
+            let len = part
+                .map(|it| u32::try_from(it.len()).expect("keys and values are far below 4 GiB"));
+            self.out.put_u32_le(len.unwrap_or(ABSENT));
+            self.out.put_slice(part.unwrap_or_default());
         }
         self.pairs += 1;
     }
@@ -77,17 +94,27 @@ impl ChunkBuilder {
     }
 }
 
-/// Splits the next pair off a chunk and returns the key, the value and the rest. Returns `None` if
-/// the chunk is malformed.
-pub(super) fn split_pair(chunk: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+/// Splits the next item off a chunk. Returns `None` if the chunk is malformed.
+pub(super) fn split_item(chunk: &[u8]) -> Option<(Item<'_>, &[u8])> {
     let (key, rest) = split_bytes(chunk)?;
     let (value, rest) = split_bytes(rest)?;
-    Some((key, value, rest))
+    Some((
+        match key {
+            Some(key) => Item::Change(key, value),
+            None => Item::Table(value?),
+        },
+        rest,
+    ))
 }
 
-fn split_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_bytes(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
-    rest.split_at_checked(u32::from_le_bytes(*len) as usize)
+    match u32::from_le_bytes(*len) {
+        ABSENT => Some((None, rest)),
+        len => rest
+            .split_at_checked(len as usize)
+            .map(|(part, rest)| (Some(part), rest)),
+    }
 }
 
 fn split_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
@@ -104,16 +131,26 @@ mod tests {
     #[test]
     fn pairs_and_totals_round_trip() {
         let mut builder = ChunkBuilder::default();
-        builder.add(b"a", b"1");
-        builder.add(b"", b"");
+        let items = [
+            Item::Change(b"a", Some(b"1")),
+            Item::Change(b"", Some(b"")),
+            Item::Change(b"b", None),
+            Item::Table(b"file"),
+        ];
+        for item in items {
+            builder.add(item);
+        }
         let (chunk, pairs) = builder.finish();
         let mut totals = Totals::default();
         totals.add(&chunk, pairs);
-        assert_eq!((totals.chunks, totals.pairs), (1, 2));
+        assert_eq!((totals.chunks, totals.pairs), (1, 4));
         assert_eq!(totals.bytes, chunk.len() as u64);
-        let (key, value, rest) = split_pair(&chunk).expect("first");
-        assert_eq!((key, value), (&b"a"[..], &b"1"[..]));
-        assert_eq!(split_pair(rest), Some((&b""[..], &b""[..], &b""[..])));
+        assert!(
+            chunk.starts_with(b"\x01\0\0\0a\x01\0\0\x001"),
+            "older releases read pairs"
+        );
+        let read = std::iter::successors(split_item(&chunk), |(_, rest)| split_item(rest));
+        assert!(read.map(|(item, _)| item).eq(items));
         assert_eq!(Totals::decode(&totals.encode()), Some(totals));
     }
 
@@ -123,9 +160,9 @@ mod tests {
         for len in 0..64 {
             let mut noise = vec![0; len];
             random.fill(&mut noise);
-            split_pair(&noise);
+            split_item(&noise);
             assert!(len == 29 || Totals::decode(&noise).is_none());
         }
-        assert_eq!(split_pair(&[0xff; 8]), None);
+        assert_eq!(split_item(&[0xff; 8]), None);
     }
 }

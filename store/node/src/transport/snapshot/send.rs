@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_lsm::{Iter, LsmError, Snapshot};
+use tinykv_lsm::{Export, LsmError, Snapshot};
 use tinykv_proto::peer::SnapshotRequest;
 use tinykv_proto::peer::snapshot_request::Kind;
 use tinykv_replica::{KeyRange, SnapshotSend};
@@ -13,7 +13,7 @@ use tinykv_tls::Traffic;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::chunk::{ChunkBuilder, Totals};
+use super::chunk::{ChunkBuilder, Item, Totals};
 use crate::pool::Pool;
 use crate::transport::codec::{SnapshotHeader, encode_snapshot_header};
 use crate::transport::connection::{client, frame_payload, open};
@@ -24,6 +24,9 @@ use crate::transport::{Shared, Transport};
 const CONCURRENT_SENDS_MAX: usize = 4;
 /// Size at which a chunk is closed, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
+/// Size from which a table is sent as its file, in bytes.
+const TABLE_BYTES_MIN: u64 = 32 << 10;
+
 /// Maximum number of chunks buffered between the disk and the socket.
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// Minimum delay before a failed snapshot is resent to the same peer. It is needed because a
@@ -75,7 +78,7 @@ impl SnapshotSender {
             };
             match &outcome {
                 Ok(totals) => {
-                    tracing::info!(%group, %to, pairs = totals.pairs, "sent a snapshot");
+                    tracing::info!(%group, %to, pairs = totals.pairs, bytes = totals.bytes, "sent a snapshot");
                 }
                 Err(error) => {
                     tracing::warn!(%group, %to, error, "a snapshot was not delivered");
@@ -106,7 +109,14 @@ impl Inner {
             put(&requests, Kind::Hello(hello)).await;
             put(&requests, Kind::Header(frame_payload(header))).await;
             let totals = self
-                .feed_chunks(&requests, Cursor::new(view, send.ranges))
+                .feed_chunks(
+                    &requests,
+                    Cursor::new(
+                        view,
+                        send.ranges,
+                        self.shared.hooks.sends_tables().then_some(TABLE_BYTES_MIN),
+                    ),
+                )
                 .await?;
             put(&requests, Kind::End(frame_payload(totals.encode()))).await;
             drop(requests);
@@ -185,17 +195,21 @@ async fn wait_for_stall(traffic: &Traffic) {
 struct Cursor {
     view: Snapshot,
     ranges: VecDeque<KeyRange>,
-    iter: Option<Iter>,
+    /// The size from which tables are copied, if the receiver supports that.
+    table_bytes_min: Option<u64>,
+    /// The current range, with the position and the offset of its next table.
+    export: Option<(Export, usize, u64)>,
     totals: Totals,
 }
 
 impl Cursor {
-    fn new(view: Snapshot, mut ranges: Vec<KeyRange>) -> Cursor {
+    fn new(view: Snapshot, mut ranges: Vec<KeyRange>, table_bytes_min: Option<u64>) -> Cursor {
         ranges.sort_by(|a, b| a.start.cmp(&b.start));
         Cursor {
             view,
             ranges: ranges.into(),
-            iter: None,
+            table_bytes_min,
+            export: None,
             totals: Totals::default(),
         }
     }
@@ -204,17 +218,32 @@ impl Cursor {
     fn next_chunk(&mut self) -> Result<Option<Bytes>, LsmError> {
         let mut chunk = ChunkBuilder::default();
         while chunk.len() < CHUNK_BYTES {
-            let Some(iter) = &mut self.iter else {
+            let Some((export, table, offset)) = &mut self.export else {
                 let Some(range) = self.ranges.pop_front() else {
                     break;
                 };
-                self.iter = Some(self.view.iter_once(&range.start, &range.end)?);
+                self.export = Some((
+                    self.view.export(
+                        &range.start,
+                        &range.end,
+                        self.table_bytes_min.unwrap_or(u64::MAX),
+                    )?,
+                    0,
+                    0,
+                ));
                 continue;
             };
-            if iter.next()? {
-                chunk.add(iter.key(), &iter.value())
+            if let Some(file) = export.tables().get(*table) {
+                let bytes = file.read(*offset, CHUNK_BYTES - chunk.len())?;
+                chunk.add(Item::Table(&bytes));
+                *offset += bytes.len() as u64;
+                if bytes.is_empty() {
+                    (*table, *offset) = (*table + 1, 0);
+                }
+            } else if let Some((key, value)) = export.next_change()? {
+                chunk.add(Item::Change(key, value.as_deref()));
             } else {
-                self.iter = None;
+                self.export = None;
             }
         }
         let (payload, pairs) = chunk.finish();

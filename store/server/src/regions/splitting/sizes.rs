@@ -23,7 +23,7 @@ use tinykv_replica::{Region, RegionEpoch};
 use super::{SplitError, SplitPoints, SplitReason};
 use crate::context::background::regions_between;
 use crate::context::platform::Platform;
-use crate::regions::RegionsContext;
+use crate::regions::{RegionsContext, boundaries};
 
 /// Interval between scans for regions that have grown.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,6 +127,7 @@ impl Measurement {
 /// measures them.
 pub async fn run(context: RegionsContext, split_size: u64) {
     let platform = context.platform.as_ref();
+    boundaries::align_tables(&context.platform);
     let (mut flushes, mut resized, mut backlog) =
         (FlushedIndexes::default(), BTreeSet::new(), Vec::new());
     while !context.stop.is_requested() {
