@@ -17,6 +17,9 @@ use crate::apply::is_garbage;
 use crate::raw::read::{Order, ReadTier, View, ViewError};
 use crate::space;
 
+/// Maximum size of a scan at [`ReadTier::Memory`]. A larger one would delay its thread.
+const MEMORY_SCAN_BYTES_MAX: usize = 256 << 10;
+
 /// The result of reading a transactional key.
 #[derive(Clone, Debug)]
 pub enum KeyRead {
@@ -165,6 +168,10 @@ impl View<'_> {
                 KeyRead::Value(value, _) => bytes += value.len(),
                 KeyRead::Locked(_) => {}
             }
+            // Bodies are looked up, so the iterators do not limit them.
+            if self.depth == ReadTier::Memory && bytes > MEMORY_SCAN_BYTES_MAX {
+                return Err(ViewError::NotCached);
+            }
             self.reserve(bytes)?;
             found.push((key, shown));
         }
@@ -227,9 +234,6 @@ impl View<'_> {
     }
 
     fn records(&self, kind: Kind, range: &KeyRange, order: Order) -> Result<Records, ViewError> {
-        if self.depth == ReadTier::Memory {
-            return Err(ViewError::NotCached);
-        }
         let all = engine::region_range(kind, &space::bounds(self.region));
         let mut records = Records {
             iter: None,
@@ -247,7 +251,7 @@ impl View<'_> {
                 upper => at(upper).min(all.end),
             };
             if start < end {
-                records.iter = Some(self.snapshot.iter(&start, &end)?);
+                records.iter = Some(self.iter(&start, &end)?);
                 records.advance()?;
             }
         }

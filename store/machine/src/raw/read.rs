@@ -14,7 +14,7 @@ use tinykv_command::limits::Allowance;
 use tinykv_command::locking::Blocker;
 use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue, ValueError};
 use tinykv_keys::engine;
-use tinykv_lsm::{Cached, LsmError, Snapshot};
+use tinykv_lsm::{Cached, Iter, LsmError, Snapshot};
 use tinykv_replica::{KeyRange, ReadError, Region, RegionState};
 
 use crate::apply::MachineState;
@@ -67,7 +67,17 @@ pub enum ViewError {
     State(#[from] ReadError),
     /// The engine failed to read.
     #[error("{0}")]
-    Engine(#[from] LsmError),
+    Engine(#[source] LsmError),
+}
+
+impl From<LsmError> for ViewError {
+    fn from(error: LsmError) -> ViewError {
+        if error.is_would_block() {
+            ViewError::NotCached
+        } else {
+            ViewError::Engine(error)
+        }
+    }
 }
 
 /// Whether a read may access the disk.
@@ -353,11 +363,9 @@ impl View<'_> {
         let Some(mut range) = space.clamp(self.region, lower, upper) else {
             return Ok(());
         };
-        if self.depth == ReadTier::Memory {
-            return Err(ViewError::NotCached);
-        }
+
         let mut time = None;
-        let mut iter = self.snapshot.iter(&range.start, &range.end)?;
+        let mut iter = self.iter(&range.start, &range.end)?;
         loop {
             let more = match order {
                 Order::Forward => iter.next()?,
@@ -372,6 +380,9 @@ impl View<'_> {
             };
             let key = space.user_key(iter.key());
             if value.paged.is_some() && values == Values::Included {
+                if self.depth == ReadTier::Memory {
+                    return Err(ViewError::NotCached);
+                }
                 // A transaction may have written only some of the pages.
                 self.check_key_unlocked(key)?;
                 value = self.assemble(key, value)?;
@@ -415,6 +426,14 @@ impl View<'_> {
             self.check_key_unlocked(key)?;
         }
         self.lookup(&space.engine_key(key))
+    }
+
+    /// Returns an iterator over engine keys. At [`ReadTier::Memory`], it does only a little work.
+    pub(crate) fn iter(&self, start: &[u8], end: &[u8]) -> Result<Iter, LsmError> {
+        match self.depth {
+            ReadTier::Disk => self.snapshot.iter(start, end),
+            ReadTier::Memory => self.snapshot.try_iter(start, end),
+        }
     }
 
     /// Returns the record at an engine key, whatever its kind, lock and expiry.

@@ -59,7 +59,7 @@ impl FirstAttempt {
     /// Returns the way to attempt a scan of up to `keys_max` keys.
     pub(crate) fn for_scan(keys_max: usize) -> FirstAttempt {
         if keys_max <= SHORT_SCAN_KEYS_MAX {
-            FirstAttempt::Disk
+            FirstAttempt::Memory
         } else {
             FirstAttempt::Queued(Lane::Scans)
         }
