@@ -96,3 +96,6 @@ pub const LASTING_DRAINS_FROM: u32 = 8;
 
 /// Snapshots that carry the files of tables.
 pub const COPIED_TABLES_FROM: u32 = 8;
+
+/// Large values that the engine stores beside its tree.
+pub const VALUE_FILES_FROM: u32 = 8;

@@ -49,6 +49,9 @@ const ADVANCES_MAX: usize = 16;
 /// Timeout for advancing a region's time.
 const ADVANCE_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The leading bytes of a large raw value that determine its expiry, with room to spare.
+const HEADER_BYTES: usize = 32;
+
 /// The cutoffs of each key range: the time up to which expired values may be dropped, and the safe
 /// point for transactional keys.
 #[derive(Debug, Default)]
@@ -128,6 +131,15 @@ impl Expiry {
 impl CompactionFilter for Expiry {
     fn drops(&self, key: &[u8], value: &[u8]) -> bool {
         is_obsolete(key, value, || self.cutoffs.read().for_key(key))
+    }
+
+    fn header_bytes(&self, key: &[u8]) -> Option<usize> {
+        match Kind::of(key) {
+            Some(Kind::Raw | Kind::KeyspaceRaw) => Some(HEADER_BYTES),
+            // These are decoded whole. Their large values are bodies, under other keys.
+            Some(Kind::Newest | Kind::Past | Kind::Meta) => None,
+            _ => Some(0),
+        }
     }
 
     fn deadline(&self, key: &[u8], value: &[u8]) -> Option<u64> {

@@ -244,6 +244,10 @@ impl<S: StateMachine> Host<S> {
                 .run(|group| running.engine.flushed(group));
         }
         assert!(running.directory.has_exact_subsets(), "store {}", self.id);
+        // Few simulated values are large, so half of the hosts store smaller ones beside the tree.
+        if self.options.lsm.block_bytes <= 512 {
+            running.engine.lsm().separate_values(128);
+        }
         if maintenance.recycled > 0 {
             context.report.probe("log_segment_recycled");
         }
