@@ -85,7 +85,7 @@ pub(super) fn execute_if_new(
     // replica.
     let time = load_state(context).time;
     let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
-    if context.multi_get(&keys)?.iter().flatten().all(is_gone) {
+    if context.multi_get_new(&keys)?.iter().flatten().all(is_gone) {
         execute(tables, now, context)
     } else {
         Ok(Reply::Stored(false))
@@ -98,12 +98,15 @@ fn are_keys_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, 
     let Ok(pairs) = table.pairs() else {
         return Ok(false);
     };
-    let keys: Vec<Bytes> = pairs
+    let (locks, keys): (Vec<Bytes>, Vec<Bytes>) = pairs
         .into_iter()
-        .flat_map(|(key, _)| [engine::lock(&key[1..]).into(), key])
-        .collect();
+        .map(|(key, _)| (engine::lock(&key[1..]).into(), key))
+        .unzip();
+    if context.multi_get_new(&locks)?.iter().any(Option::is_some) {
+        return Ok(false);
+    }
     let safe_point = load_state(context).safe_point;
-    let mut records = keys.iter().zip(context.multi_get(&keys)?);
+    let mut records = keys.iter().zip(context.multi_get_new(&keys)?);
     Ok(records
         .all(|(key, record)| record.is_none_or(|it| is_garbage(key, &it, || Some(safe_point)))))
 }

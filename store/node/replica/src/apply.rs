@@ -108,6 +108,15 @@ impl KeyRange {
 impl ApplyContext<'_> {
     /// Returns the value of an engine key as of this command.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, NeedsKeys> {
+        self.get_or(key, || self.reader.get(key))
+    }
+
+    /// Like [`ApplyContext::get`], with `stored` as the state of the engine.
+    fn get_or(
+        &self,
+        key: &[u8],
+        stored: impl FnOnce() -> Lookup,
+    ) -> Result<Option<Bytes>, NeedsKeys> {
         if let Some(value) = self.staged.get(key) {
             return Ok(value);
         }
@@ -125,7 +134,7 @@ impl ApplyContext<'_> {
         if let Some(value) = self.fetched.get(key) {
             return Ok(value.clone());
         }
-        match self.reader.get(key) {
+        match stored() {
             Lookup::Found(value) => Ok(Some(value)),
             Lookup::Missing => Ok(None),
             Lookup::NotCached => Err(NeedsKeys(vec![Bytes::copy_from_slice(key)])),
@@ -141,6 +150,24 @@ impl ApplyContext<'_> {
             self.reader.prefetch(key);
         }
         keys.map(|key| self.get(key))
+    }
+
+    /// Like [`ApplyContext::multi_get`], for ascending keys whose range is probably empty.
+    pub fn multi_get_new(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, NeedsKeys> {
+        if let [first, .., last] = keys
+            && keys.is_sorted()
+            && self.reader.is_empty(&KeyRange {
+                start: first.clone(),
+                end: [last, &[0][..]].concat().into(),
+            })
+            && let Ok(values) = keys
+                .iter()
+                .map(|it| self.get_or(it, || Lookup::Missing))
+                .collect()
+        {
+            return Ok(values);
+        }
+        self.multi_get(keys)
     }
 
     /// Returns the values of several engine keys. All uncached keys are requested together.

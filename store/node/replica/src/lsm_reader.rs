@@ -61,6 +61,12 @@ impl Reader for LsmReader<'_> {
         self.lsm.raw_bytes(&range.start, &range.end)
     }
 
+    fn is_empty(&self, range: &KeyRange) -> bool {
+        let iter = self.snapshot().try_iter(&range.start, &range.end);
+        iter.and_then(|mut it| it.next())
+            .is_ok_and(|has_key| !has_key)
+    }
+
     fn load(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         self.read(|snapshot| snapshot.get(key))
     }

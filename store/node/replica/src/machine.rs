@@ -126,6 +126,11 @@ pub trait Reader {
     /// Hints that [`Reader::get`] is about to be called for this key.
     fn prefetch(&self, _key: &[u8]) {}
 
+    /// Returns whether a range is known to have no keys. Does not wait for a disk.
+    fn is_empty(&self, _range: &KeyRange) -> bool {
+        false
+    }
+
     /// Returns the approximate size of a range before compression, in bytes. Never does I/O.
     fn size(&self, _range: &KeyRange) -> u64 {
         0
