@@ -19,6 +19,28 @@ pub trait Item {
 
     /// Returns the number of bytes that the item adds to a request.
     fn size(&self) -> usize;
+
+    /// Returns the maximum number of such items in one request, and their maximum size.
+    fn part_limits(&self) -> (usize, usize) {
+        (PART_KEYS_MAX, PART_BYTES_MAX)
+    }
+}
+
+/// A key and its value in a bulk load, whose requests are large enough to become tables.
+pub(crate) struct LoadedPair(pub(crate) (Bytes, Bytes));
+
+impl Item for LoadedPair {
+    fn key(&self) -> &Bytes {
+        self.0.key()
+    }
+
+    fn size(&self) -> usize {
+        self.0.size()
+    }
+
+    fn part_limits(&self) -> (usize, usize) {
+        (128 * PART_KEYS_MAX, 4 * PART_BYTES_MAX)
+    }
 }
 
 impl Item for Bytes {
@@ -57,13 +79,14 @@ impl Item for (Bytes, Bytes, u64) {
 /// sorted. Returns 0 if the first item is outside the region.
 pub fn part_len<T: Item>(items: &[T], route: &Route) -> usize {
     let mut size = 0;
+    let (keys_max, bytes_max) = items.first().map_or((0, 0), Item::part_limits);
     let fits = |(index, item): &(usize, &T)| {
         size += item.size();
-        route.bounds().contains(item.key()) && (*index == 0 || size <= PART_BYTES_MAX)
+        route.bounds().contains(item.key()) && (*index == 0 || size <= bytes_max)
     };
     items
         .iter()
-        .take(PART_KEYS_MAX)
+        .take(keys_max)
         .enumerate()
         .take_while(fits)
         .count()

@@ -146,6 +146,12 @@ impl RawClient {
         self.call(|client| async move { client.batch_put(pairs).await })
     }
 
+    /// See [`crate::RawClient::load`].
+    #[inline]
+    pub fn load(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
+        self.call(|client| async move { client.load(pairs).await })
+    }
+
     /// See [`crate::RawClient::batch_put_with_ttl`].
     #[inline]
     pub fn batch_put_with_ttl(

@@ -13,7 +13,7 @@ use tinykv_proto::store::RawRemoveRequest;
 
 use super::RawClient;
 use super::expiry::ttl_ms;
-use crate::batch::{Item, Parts, sort_and_deduplicate};
+use crate::batch::{Item, LoadedPair, Parts, sort_and_deduplicate};
 use crate::error::{BatchError, Error, FailedPart};
 use crate::retry::Target;
 use crate::shell::{PARTS_AT_ONCE, Rpc};
@@ -39,7 +39,14 @@ impl RawClient {
 
     /// Stores values. If a key occurs more than once, its last value wins.
     pub async fn batch_put(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
-        self.put_all(pairs, 0).await
+        self.put_all(pairs, |it| it, 0).await
+    }
+
+    /// Like [`RawClient::batch_put`], for megabytes of adjacent keys. It sends requests of up to 4 MiB,
+    /// which stores write as finished tables.
+    pub async fn load(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
+        self.put_all(pairs.into_iter().map(LoadedPair).collect(), |it| &it.0, 0)
+            .await
     }
 
     /// Stores values that expire after `ttl`, rounded up to whole seconds. If a key occurs more
@@ -50,7 +57,7 @@ impl RawClient {
         ttl: Duration,
     ) -> Result<(), BatchError> {
         match ttl_ms(ttl) {
-            Ok(ms) => self.put_all(pairs, ms.div_ceil(1_000)).await,
+            Ok(ms) => self.put_all(pairs, |it| it, ms.div_ceil(1_000)).await,
             Err(error) => {
                 let keys = pairs.into_iter().map(|(key, _)| key).collect();
                 Err(BatchError::unsent(keys, error))
@@ -90,18 +97,24 @@ impl RawClient {
     }
 
     /// Stores values with a time to live of `ttl` seconds; 0 means no expiry.
-    async fn put_all(&self, pairs: Vec<(Bytes, Bytes)>, ttl: u64) -> Result<(), BatchError> {
-        let checked = pairs.iter().try_for_each(|(key, value)| {
+    async fn put_all<T: Item + Send + Sync>(
+        &self,
+        pairs: Vec<T>,
+        pair: fn(&T) -> &(Bytes, Bytes),
+        ttl: u64,
+    ) -> Result<(), BatchError> {
+        let checked = pairs.iter().map(pair).try_for_each(|(key, value)| {
             check_key(key)?;
             check_value(value)
         });
         if let Err(error) = checked {
-            let keys = pairs.into_iter().map(|(key, _)| key).collect();
+            let keys = pairs.iter().map(|it| it.key().clone()).collect();
             return Err(BatchError::unsent(keys, error.into()));
         }
-        let request = |pairs: &[(Bytes, Bytes)]| kvrpcpb::RawBatchPutRequest {
+        let request = |pairs: &[T]| kvrpcpb::RawBatchPutRequest {
             pairs: pairs
                 .iter()
+                .map(pair)
                 .map(|(key, value)| KvPair {
                     error: None,
                     key: key.clone(),

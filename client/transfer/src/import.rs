@@ -145,6 +145,7 @@ impl Import {
                 skip: 0,
                 resumes_after: self.skip,
                 continues_on_error: true,
+                forms_runs: false,
                 is_transactional: self.kind.txn,
             };
             let progress = Progress::new(source.bytes());
@@ -171,6 +172,7 @@ impl Import {
             skip: self.skip,
             resumes_after: self.skip,
             continues_on_error: false,
+            forms_runs: source.is_file() && !self.kind.txn,
             is_transactional: self.kind.txn,
         };
         let batches = start(plan)?;

@@ -6,6 +6,7 @@
 
 pub mod expiry;
 pub(crate) mod keys;
+mod load;
 pub(crate) mod locks;
 mod steps;
 mod tikv_calls;

@@ -193,6 +193,7 @@ impl Follow<'_> {
             resumes_after: 0,
             continues_on_error: false,
             is_transactional: false,
+            forms_runs: false,
         };
         let batches =
             read::spawn(options, produce).map_err(|it| Failure::Refused(it.to_string()))?;

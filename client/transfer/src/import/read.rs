@@ -7,6 +7,7 @@
 use std::io::Read;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use tinykv_records::{Decompressed, FormatOptions, Lookahead, Outcome, Problem, Reader, Record};
 use tokio::sync::mpsc;
 
@@ -17,6 +18,11 @@ pub(super) const BATCH_RECORDS_MAX: usize = 512;
 
 /// Total size of keys and values at which a batch is full. The last record may exceed the limit.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The limits of a batch that is [loaded](tinykv_client::RawClient::load). Such batches begin once a
+/// file's keys have ascended for that many bytes.
+const RUN_RECORDS_MAX: usize = 64 << 10;
+const RUN_BYTES_MAX: usize = 15 << 18;
 
 /// The receiver of records. See [`Reader::run`].
 pub(super) type RecordSink<'a> =
@@ -34,6 +40,8 @@ pub(super) struct Batch {
     pub(super) bytes: usize,
     /// Size of the input text in bytes, including skipped records that precede the batch.
     pub(super) text_bytes: u64,
+    /// Whether the records are part of a long run of plain strings with ascending keys.
+    pub(super) is_run: bool,
 }
 
 impl Batch {
@@ -53,7 +61,34 @@ impl Batch {
     }
 
     fn is_full(&self) -> bool {
-        self.records.len() >= BATCH_RECORDS_MAX || self.bytes >= BATCH_BYTES_MAX
+        if self.is_run {
+            self.records.len() >= RUN_RECORDS_MAX || self.bytes >= RUN_BYTES_MAX
+        } else {
+            self.records.len() >= BATCH_RECORDS_MAX || self.bytes >= BATCH_BYTES_MAX
+        }
+    }
+}
+
+/// The latest plain strings whose keys ascend.
+#[derive(Default)]
+struct SortedRun {
+    last: Bytes,
+    bytes: usize,
+}
+
+impl SortedRun {
+    /// Adds a record or starts again, and returns whether the run is long.
+    fn extend(&mut self, record: &Record) -> bool {
+        let continues = record.key > self.last && !record.is_chunk && record.expires_at.is_none();
+        self.last = record.key.clone();
+        // The batch with the run's first record is full before the run counts as long.
+        let is_long = continues && self.bytes >= RUN_BYTES_MAX;
+        self.bytes = if continues {
+            self.bytes + record.key.len() + record.value.len()
+        } else {
+            0
+        };
+        is_long
     }
 }
 
@@ -78,6 +113,8 @@ pub(super) struct ReaderOptions {
     pub(super) continues_on_error: bool,
     /// Whether the records become transactional keys, which cannot expire.
     pub(super) is_transactional: bool,
+    /// Whether sorted records may form large batches. Those of a pipe must not wait for one to fill.
+    pub(super) forms_runs: bool,
 }
 
 /// Starts the reader thread, which stops when the receiver is dropped. Memory is bounded by one
@@ -125,6 +162,7 @@ fn read(
     plan: ReaderOptions,
 ) {
     let mut batch = Batch::default();
+    let mut run = SortedRun::default();
     let (mut count, mut complete) = (0, 0);
     let send = |event| match sender.blocking_send(event) {
         Ok(()) => ControlFlow::Continue(()),
@@ -161,6 +199,7 @@ fn read(
             }
             Ok(record) => {
                 count += 1;
+                batch.is_run = plan.forms_runs && run.extend(&record);
                 batch.push(record);
                 batch.end = complete;
             }
@@ -180,7 +219,7 @@ fn read(
             }
         }
         let writer_is_idle = sender.capacity() == sender.max_capacity();
-        if batch.is_full() || (may_wait && writer_is_idle) {
+        if batch.is_full() || (may_wait && writer_is_idle && !batch.is_run) {
             send(ReaderEvent::Batch(std::mem::replace(
                 &mut batch,
                 Batch::after(complete),
@@ -221,6 +260,7 @@ mod tests {
         resumes_after: 0,
         continues_on_error: true,
         is_transactional: false,
+        forms_runs: false,
     };
 
     fn lines(batches: &[Batch]) -> Vec<u64> {

@@ -26,7 +26,16 @@ impl Target {
     /// Writes a batch. With `resend`, undetermined records are sent again.
     pub(super) async fn write(self, batch: Batch, resend: bool) -> (Batch, BatchOutcome) {
         let mut fate = BatchOutcome::default();
-        self.send(&batch.records, &mut fate).await;
+        match &self {
+            Target::Raw(client, _) if batch.is_run => {
+                let pairs = batch
+                    .records
+                    .iter()
+                    .map(|it| (it.key.clone(), it.value.clone()));
+                fate.on_answer(client.raw.load(pairs.collect()).await);
+            }
+            _ => self.send(&batch.records, &mut fate).await,
+        }
         if resend {
             for _ in 0..RESENDS_MAX {
                 let again = fate.records_to_resend(&batch);

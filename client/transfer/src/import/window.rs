@@ -14,6 +14,9 @@ use bytes::Bytes;
 
 use super::read::Batch;
 
+/// The number of ordinary batches for which a batch of a sorted run counts.
+const RUN_BATCHES: usize = 2;
+
 /// The batches in flight.
 #[derive(Debug)]
 pub(super) struct Window {
@@ -37,7 +40,12 @@ impl Window {
 
     /// Returns whether `batch` may start now.
     pub(super) fn admits(&self, batch: &Batch) -> bool {
-        self.batches < self.batches_max
+        let batches_max = if batch.is_run {
+            self.batches_max.div_ceil(RUN_BATCHES)
+        } else {
+            self.batches_max
+        };
+        self.batches < batches_max
             && !batch
                 .records
                 .iter()

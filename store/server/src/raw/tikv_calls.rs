@@ -211,7 +211,7 @@ impl Call for pb::RawBatchPutRequest {
             ttl_ms,
         });
         let operation = plan::batch_put(to.space, pairs)?;
-        calls.execute_write(&to, operation).await?;
+        calls.execute_batch_put(&to, operation).await?;
         Ok(pb::RawBatchPutResponse::default())
     }
 }
