@@ -2,6 +2,7 @@
 
 mod garbage;
 mod placement;
+mod transfers;
 
 use bytes::Bytes;
 use tinykv_client::RawClient;
