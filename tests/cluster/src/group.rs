@@ -22,7 +22,7 @@ impl ControlGroup {
     ///
     /// # Errors
     /// The group cannot be created, usually because the caller is not root.
-    pub(super) fn with_memory(name: &str, bytes: u64) -> io::Result<ControlGroup> {
+    pub fn with_memory(name: &str, bytes: u64) -> io::Result<ControlGroup> {
         let bytes = bytes.to_string();
         ControlGroup::create("memory", name, &[("memory.limit_in_bytes", &bytes)])
             .or_else(|_| ControlGroup::create("", name, &[("memory.max", &bytes)]))

@@ -35,7 +35,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::soak;
+use crate::{sizes, soak};
 
 /// TinyKV's benchmarks and long runs.
 ///
@@ -76,6 +76,7 @@ pub(crate) enum Command {
     CompareCluster(compare_cluster::Args),
     #[cfg(feature = "compare")]
     CompareEngine(compare_engine::Args),
+    Sizes(sizes::Args),
     Soak(soak::Args),
 }
 
@@ -113,6 +114,7 @@ impl Command {
             Command::CompareCluster(args) => compare_cluster::main(args),
             #[cfg(feature = "compare")]
             Command::CompareEngine(args) => compare_engine::main(args),
+            Command::Sizes(args) => sizes::main(args),
             Command::Soak(args) => soak::main(args),
         }
     }

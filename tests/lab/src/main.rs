@@ -17,6 +17,7 @@ pub mod ledger;
 mod processes;
 mod program;
 mod scheduler;
+mod sizes;
 mod soak;
 mod watch;
 

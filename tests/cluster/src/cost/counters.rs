@@ -30,6 +30,12 @@ impl Counters {
         Ok(Counters(pages))
     }
 
+    /// Returns a metric's value, summed over processes and labels, or `None` if a process does not
+    /// export it.
+    pub fn total(&self, name: &str) -> Option<f64> {
+        self.0.iter().map(|(_, page)| sum(page, name)).sum()
+    }
+
     /// Returns a counter's growth per second since `before`, summed over processes and labels, or
     /// `None` if a process does not export it.
     pub fn rate_since(&self, before: &Counters, name: &str) -> Option<f64> {
@@ -48,8 +54,7 @@ impl Cluster {
     /// # Errors
     /// A store does not respond, or does not export the metric.
     pub async fn metric(&self, name: &str) -> Result<u64, String> {
-        let Counters(pages) = Counters::fetch(&self.stores()).await?;
-        let total: Option<f64> = pages.iter().map(|(_, page)| sum(page, name)).sum();
+        let total = Counters::fetch(&self.stores()).await?.total(name);
         Ok(total.ok_or(format!("a store does not export {name}"))? as u64)
     }
 
