@@ -188,6 +188,11 @@ impl Bank {
         }
     }
 
+    /// Returns whether a client program runs and is not closing.
+    pub(super) fn has_open_program(&self) -> bool {
+        self.program.is_some() && !self.net.is_closing()
+    }
+
     /// Stops the tellers, and starts the audit that determines each transaction's outcome.
     pub(super) fn close(&mut self) {
         self.net.close();

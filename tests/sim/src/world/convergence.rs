@@ -12,7 +12,7 @@ use super::super::event::SimEvent;
 use super::super::network::Conditions;
 use super::super::transactions::Bank;
 use super::super::units::find_record_problem;
-use super::World;
+use super::{SUCCEEDED_MIN, World};
 
 /// Time limit for a healed cluster to accept writes in every region, and for all replicas to agree.
 pub(super) const LIVENESS_LIMIT: Duration = Duration::from_secs(15);
@@ -73,7 +73,7 @@ impl World {
             let begin = SimEvent::Begin { client };
             self.context.schedule.after(Duration::ZERO, begin);
         }
-        self.with_bank(|bank| bank.close());
+        self.maybe_close_bank();
         self.context
             .schedule
             .after(POLL_INTERVAL, SimEvent::CheckConvergence);
@@ -84,6 +84,9 @@ impl World {
     /// time limit has passed.
     pub(super) fn check_convergence(&mut self) -> Result<(), String> {
         let now = self.context.now();
+        if self.bank.as_ref().is_some_and(Bank::has_open_program) {
+            self.maybe_close_bank();
+        }
         let problem = self.convergence_problem();
         let Some(healed) = &mut self.healed else {
             return Ok(());
@@ -107,6 +110,16 @@ impl World {
                     .after(POLL_INTERVAL, SimEvent::CheckConvergence);
                 Ok(())
             }
+        }
+    }
+
+    /// Closes the bank, unless faults have kept its program from doing enough. Unlike other clients,
+    /// a program makes few final calls.
+    fn maybe_close_bank(&mut self) {
+        if self.context.report.succeeded >= SUCCEEDED_MIN
+            || !self.bank.as_ref().is_some_and(Bank::has_open_program)
+        {
+            self.with_bank(|bank| bank.close());
         }
     }
 
