@@ -26,6 +26,9 @@ impl Write for Lines {
 
 #[tokio::test]
 async fn each_call_has_a_span_that_records_its_outcome() {
+    // With only one dispatcher, `tracing` asks the thread that first reaches an event whether it is
+    // enabled, and caches the answer. That thread may belong to another test.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let lines = Lines::default();
