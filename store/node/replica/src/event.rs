@@ -160,7 +160,7 @@ pub struct PeerMessage {
     pub to: Peer,
     /// The sender's epoch of the region; zero if it does not know the region yet.
     pub epoch: RegionEpoch,
-    /// From a leader, the index after which it keeps its log. Receivers keep the same entries. 0
+    /// From a leader, the index after which a peer may lack entries. Receivers keep those too. 0
     /// from other peers.
     pub keep_after: LogIndex,
     /// The region's range as known to the sender. Set in messages that may create a peer or reach

@@ -14,6 +14,7 @@ mod proposals;
 mod ready;
 mod receiving;
 mod requests;
+mod retention;
 mod snapshot;
 mod splitting;
 mod status;

@@ -26,8 +26,8 @@ pub(super) struct LogExtent {
     pub(super) truncated: EntryId,
     /// The last index that the LSM has made durable.
     pub(super) flushed: LogIndex,
-    /// The leader keeps its log after this index. This peer does the same, because it may become
-    /// leader.
+    /// A leader has reported that no peer needs the entries up to this index. Followers keep the
+    /// later ones, because they may become leader.
     pub(super) leader_keeps_after: LogIndex,
     /// Bytes appended since the process started, and the number of those bytes that were compacted.
     appended_bytes: u64,
@@ -37,10 +37,13 @@ pub(super) struct LogExtent {
     /// On a leader, the peers that are receiving a snapshot or still lag far behind after one, with
     /// the snapshot's last index.
     pub(super) catching_up: BTreeMap<PeerId, LogIndex>,
-    /// On a leader, the start of the log at its election. A silent peer may have all up to there.
+    /// On a leader, the index that silent peers were assumed to have at its election.
     pub(super) led_from: LogIndex,
     /// The index after which the shell was last asked to retain flushed entries.
     pub(super) retained_after: Option<LogIndex>,
+    /// The region's largest size while entries were retained. A peer that skips a split needs a
+    /// snapshot of each part.
+    peak_region_bytes: u64,
 }
 
 impl LogExtent {
@@ -55,6 +58,7 @@ impl LogExtent {
             catching_up: BTreeMap::new(),
             led_from: truncated.index,
             retained_after: None,
+            peak_region_bytes: 0,
         }
     }
 
@@ -103,19 +107,10 @@ impl LogExtent {
         (upto > self.truncated.index).then_some(upto)
     }
 
-    /// Returns a follower's compaction limit: the leader's truncation point, unless the local log
-    /// is over its size limit.
-    pub(super) fn follower_floor(&self, config: &ShardConfig) -> LogIndex {
-        if self.bytes() > config.log_bytes_max {
-            return LogIndex(u64::MAX);
-        }
-        self.leader_keeps_after
-    }
-
     /// Returns a leader's compaction limit: the last index that all peers have, ignoring peers that
     /// lag too far. The allowed lag is smaller for unresponsive peers, and far larger for peers
-    /// catching up after a snapshot. It is
-    /// at least the region's size, up to which entries cost less than a snapshot.
+    /// catching up after a snapshot. It is at least the region's size, up to which entries cost less
+    /// than a snapshot.
     pub(super) fn leader_floor(
         &mut self,
         peers: &BTreeMap<PeerId, PeerStatus>,
@@ -123,6 +118,9 @@ impl LogExtent {
         region_bytes: &dyn Fn() -> u64,
     ) -> LogIndex {
         let mut floor = LogIndex(u64::MAX);
+        if self.retained_after.is_none() {
+            self.peak_region_bytes = 0;
+        }
         for (id, peer) in peers {
             let snapshot = self.catching_up.remove(id);
             let has = peer.matched.max(snapshot.unwrap_or(self.led_from));
@@ -132,17 +130,20 @@ impl LogExtent {
                 None if peer.active => config.log_bytes_max,
                 None => config.log_bytes_silent_max,
             };
-            let is_cheaper = || {
-                has >= self.truncated.index
-                    && lacks
-                        <= region_bytes().min(
-                            config
-                                .log_bytes_silent_max
-                                .saturating_mul(REGION_FACTOR_MAX),
-                        )
-            };
-            if lacks > patience && !is_cheaper() {
-                continue;
+            if lacks > patience {
+                if has < self.truncated.index {
+                    continue;
+                }
+                self.peak_region_bytes = self.peak_region_bytes.max(region_bytes());
+                if lacks
+                    > self.peak_region_bytes.min(
+                        config
+                            .log_bytes_silent_max
+                            .saturating_mul(REGION_FACTOR_MAX),
+                    )
+                {
+                    continue;
+                }
             }
             floor = floor.min(has);
             let is_behind =

@@ -221,7 +221,7 @@ impl<S: StateMachine> Replica<S> {
             to,
             epoch: self.epoch(),
             keep_after: if self.is_leader() {
-                self.log.truncated.index
+                self.keep_after()
             } else {
                 Default::default()
             },

@@ -167,7 +167,7 @@ impl<S: StateMachine> Replica<S> {
                 .peers
                 .iter()
                 .filter(|peer| peer.id != self.peer.id);
-            self.log.led_from = self.log.truncated.index;
+            self.log.led_from = self.log.truncated.index.max(self.log.leader_keeps_after);
             self.last_heard = others.map(|peer| (peer.id, run.now)).collect();
         }
         if planted(Mutant::DoubtCalledRefusal) && change.role != Role::Leader {

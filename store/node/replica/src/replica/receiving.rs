@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_raft::{Entry, EntryId, LogIndex, Message, MessageBody, ReadyNumber, Role};
-use tinykv_wal::Record;
+use tinykv_raft::{Entry, EntryId, Message, MessageBody, ReadyNumber};
 
 use super::life::{DamagedPhase, LifecycleState, Origin};
 use super::{InstallStage, NON_MEMBERS_MAX, Replica};
@@ -65,6 +64,7 @@ impl<S: StateMachine> Replica<S> {
                 return Err(DropReason::NotMember);
             }
         }
+        self.on_keep_after(message.keep_after, run);
         if let PeerBody::Hibernation(rest) = message.body {
             self.on_hibernation_message(message.from, rest, run);
             return Ok(());
@@ -95,9 +95,7 @@ impl<S: StateMachine> Replica<S> {
         if is_asked_hibernating {
             self.wake_with_leader(run);
         }
-        if self.raft.leader() == Some(from) {
-            self.log.leader_keeps_after = message.keep_after;
-        }
+
         if let Some(heard) = self.last_heard.get_mut(&from) {
             *heard = run.now;
         }
@@ -379,75 +377,6 @@ impl<S: StateMachine> Replica<S> {
             .saturating_mul(CAMPAIGN_GAP_TICKS);
         self.campaign_at = Some(run.now + wait + run.config.tick * turn_ticks);
         self.campaign_delay = run.config.tick * turn_ticks / 2;
-    }
-
-    /// Records that the LSM is durable up to `flushed`, and compacts the log entries that no peer
-    /// needs.
-    pub(crate) fn on_flushed(&mut self, flushed: LogIndex, run: &mut Run<'_, S::Reply>) {
-        self.log.flushed = self.log.flushed.max(flushed);
-        self.destroy_absorbed(run);
-        self.compact_log(run);
-    }
-
-    /// Releases the entries that were retained for other peers, once none of them lacks any.
-    fn maybe_release_log(&mut self, run: &mut Run<'_, S::Reply>) {
-        if self.log.retained_after.is_some()
-            && self
-                .raft
-                .status()
-                .peers
-                .values()
-                .all(|it| it.matched >= self.log.flushed)
-        {
-            self.compact_log(run);
-        }
-    }
-
-    fn compact_log(&mut self, run: &mut Run<'_, S::Reply>) {
-        if !self.lifecycle.may_serve() || self.state.is_none() {
-            return;
-        }
-        let floor = if self.raft.role() == Role::Leader {
-            let peers = self.raft.status().peers;
-            let region_bytes = || {
-                S::ranges(&self.region)
-                    .iter()
-                    .map(|it| run.reader.size(it))
-                    .sum()
-            };
-            self.log.leader_floor(&peers, run.config, &region_bytes)
-        } else {
-            self.log.catching_up.clear();
-            self.log.follower_floor(run.config)
-        };
-        let is_lacking =
-            self.is_leader() && (self.log.truncated.index..self.log.flushed).contains(&floor);
-        let retained = is_lacking.then_some(floor);
-        if std::mem::replace(&mut self.log.retained_after, retained) != retained {
-            run.effects.retained_logs.push((self.group, retained));
-        }
-        let Some(upto) = self.log.compaction_index(self.applied.index, floor) else {
-            return;
-        };
-        let Some(term) = self.raft.term_at(upto) else {
-            return;
-        };
-        let upto = EntryId { term, index: upto };
-        self.raft.compact(upto.index);
-        self.log.on_cut(upto, self.raft.last().index);
-        run.record(Record::Truncated {
-            group: self.group,
-            upto,
-        });
-    }
-
-    /// Records that the engine compacted the log on its own.
-    pub(crate) fn on_log_cut(&mut self, upto: EntryId) {
-        let is_news = upto.index > self.log.truncated.index && upto.index <= self.applied.index;
-        if is_news && !self.lifecycle.is_damaged() && self.lifecycle.install().is_none() {
-            self.raft.compact(upto.index);
-            self.log.on_cut(upto, self.raft.last().index);
-        }
     }
 }
 

@@ -18,6 +18,7 @@ mod membership;
 mod merging;
 mod nemesis;
 mod post;
+mod retention;
 mod scripts;
 mod settling;
 mod sleep;

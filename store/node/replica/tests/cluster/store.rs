@@ -65,12 +65,16 @@ pub(crate) struct Store {
     pub(crate) lsm: Lsm,
     files: BTreeMap<u64, Vec<(Bytes, Bytes)>>,
     next_file: u64,
+    /// The chance that the log drops all flushed entries by itself.
+    pub(crate) cut_one_in: u64,
     pub(crate) inbox: Vec<Event>,
     /// Background jobs, by the time they end.
     jobs: Vec<(u64, Job)>,
     /// Peers whose tombstones are durable: they never come back (M7).
     pub(crate) dead: BTreeSet<(GroupId, PeerId)>,
     pub(crate) leases: BTreeMap<GroupId, LeaseCell>,
+    /// The last request of each group to retain its log.
+    pub(crate) retained: BTreeMap<GroupId, Option<LogIndex>>,
     pub(crate) regions: BTreeMap<GroupId, (PeerId, Arc<RegionState>)>,
     /// The process is paused (SIGSTOP) until this time, while clocks keep running.
     pub(crate) paused_until: u64,
@@ -108,10 +112,12 @@ impl Store {
             lsm: Lsm::default(),
             files: BTreeMap::new(),
             next_file: 0,
+            cut_one_in: 4,
             inbox: Vec::new(),
             jobs: Vec::new(),
             dead: BTreeSet::new(),
             leases: BTreeMap::new(),
+            retained: BTreeMap::new(),
             regions: BTreeMap::new(),
             paused_until: 0,
             next_tick: 0,
@@ -218,7 +224,7 @@ impl Store {
         }
         if std::mem::take(&mut self.flush_wanted) || self.random.chance(self.habits.flush_one_in) {
             let flushed = self.lsm.flush(&self.wal);
-            if self.random.chance(4) {
+            if self.random.chance(self.cut_one_in) {
                 let cuts = flushed.iter().filter_map(|(group, index)| {
                     self.wal.cut(*group, *index).map(|upto| (*group, upto))
                 });
@@ -385,7 +391,7 @@ impl Store {
                 self.dead.insert((destroy.group, destroy.peer));
                 self.later(now, Job::Destroy(destroy));
             }
-            Effect::RetainLog(..) => {}
+            Effect::RetainLog(group, after) => drop(self.retained.insert(group, after)),
             Effect::Flush => self.flush_wanted = true,
             Effect::Post(message) => {
                 let dies = matches!(message.body, LocalBody::DestroySource { recorded: Some(_) });

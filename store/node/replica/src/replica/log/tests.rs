@@ -112,3 +112,14 @@ fn a_peer_may_lag_by_the_size_of_its_region() {
         "the peer needs a snapshot anyway"
     );
 }
+
+#[test]
+fn a_split_does_not_lower_the_allowed_lag() {
+    let mut leader = Leader::sending();
+    leader.log.catching_up.clear();
+    leader.log.retained_after = Some(LogIndex(10));
+    leader.region_bytes = 200 << 20;
+    leader.write(100, 0);
+    leader.region_bytes /= 2;
+    assert_eq!(leader.write(100, 0), 10);
+}

@@ -20,7 +20,7 @@ const ASKER: WaiterId = WaiterId(1_000_000);
 
 impl Cluster {
     /// Creates stores with groups of three peers each, and waits until all have a leader.
-    fn with_leaders(stores: u64, groups: u64, hibernate_after: Option<u32>) -> Cluster {
+    pub(super) fn with_leaders(stores: u64, groups: u64, hibernate_after: Option<u32>) -> Cluster {
         let mut cluster = Cluster::calm(stores, groups, hibernate_after);
         cluster.until("all groups are led", |cluster| {
             (1..=groups).all(|group| cluster.leader_store(GroupId(group)).is_some())
