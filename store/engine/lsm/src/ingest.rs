@@ -188,15 +188,13 @@ fn flush_overlapping(
     });
     // Also flush if ingested tables are piling up: they cannot be merged with each other while an
     // older memtable exists.
-    let (tables, from) = (
-        state.version.level(0).iter(),
-        state.oldest_unflushed_sequence(),
-    );
-    let ahead = tables
-        .filter(|file| file.meta().largest_sequence >= from)
-        .count();
+    let (tables, from) = (state.version.level(0), state.oldest_unflushed_sequence());
+    let is_piling_up = tables.len() >= inner.options.l0_compaction_files
+        && tables
+            .iter()
+            .any(|file| file.meta().largest_sequence >= from);
     drop(state);
-    if overlapped || ahead >= inner.options.l0_compaction_files {
+    if overlapped || is_piling_up {
         inner.flush()
     } else {
         Ok(())

@@ -1,14 +1,16 @@
 //! The estimates for choosing a compaction that need to read tables. The choice itself does no I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use super::pick::small_bytes_max;
 use crate::range::KeyRange;
 use crate::table::{ReadPolicy, TableIter};
 use crate::version::{TableFile, Version};
 use crate::{LsmError, LsmOptions, extent, key};
 
-/// Range tombstones are compacted early if they free `1 / FREED_DIVISOR` of the rewritten bytes.
-/// Otherwise they leave [garbage](crate::garbage).
+/// Range tombstones are compacted early if that writes at most `1 / FREED_DIVISOR` of the bytes that
+/// it frees. Otherwise they leave [garbage](crate::garbage), whose removal touches no other table.
 const FREED_DIVISOR: u64 = 4;
 
 /// Stores the missing estimates in a version and its tables. A compaction reports any read error.
@@ -36,26 +38,28 @@ fn frees_enough(
     for range in file.table()?.tombstones().iter() {
         for (_, other) in version.files_in(&range.start, &range.end) {
             let meta = other.meta();
-            touched.insert(meta.number, meta.size);
+            touched.insert(meta.number, other.weight());
             if meta.smallest_sequence < file.meta().largest_sequence {
                 freed += extent::size_inside(other, &range.start, &range.end);
             }
         }
     }
-    // A table of level 0 takes the other tables of that level along.
-    if version
-        .locate(file.meta())
-        .is_some_and(|(level, _)| level == 0)
-    {
-        let base = (1..version.level_count()).find(|it| !version.level(*it).is_empty());
-        if let Some(base) = base {
-            touched.extend(touched_by_level_zero(version, base, u64::MAX)?);
+    if let Some((level, file)) = version.locate(file.meta()) {
+        // A table of level 0 takes the other tables of that level along.
+        let upper = if level == 0 {
+            version.level(0)
+        } else {
+            std::slice::from_ref(file)
+        };
+        touched.extend(upper.iter().map(|it| (it.meta().number, it.weight())));
+        if let Some(next) =
+            (level + 1..version.level_count()).find(|it| !version.level(*it).is_empty())
+        {
+            touched.extend(touched_by(upper, version, next, u64::MAX)?);
         }
     }
-    Ok(touched.values().sum::<u64>()
-        <= options
-            .memtable_bytes_max
-            .max(freed.saturating_mul(FREED_DIVISOR)))
+    let written = touched.values().sum::<u64>().saturating_sub(freed);
+    Ok(written <= small_bytes_max(options).max(freed / FREED_DIVISOR))
 }
 
 /// See [`Version::append_cost`].
@@ -68,22 +72,23 @@ fn append_cost(version: &Version, options: &LsmOptions) -> Option<u64> {
     {
         return None;
     }
-    let cost = touched_by_level_zero(version, last, newest.bytes)
+    let cost = touched_by(version.level(0), version, last, newest.bytes)
         .ok()?
         .values()
         .sum();
     (cost <= newest.bytes).then_some(cost)
 }
 
-/// Returns the numbers and sizes of the tables of a sorted level into whose range a key of level 0
+/// Returns the numbers and sizes of the tables of a sorted level into whose range a key of `upper`
 /// falls. Stops once they exceed `bytes_max`.
-fn touched_by_level_zero(
+fn touched_by(
+    upper: &[Arc<TableFile>],
     version: &Version,
     level: usize,
     bytes_max: u64,
 ) -> Result<BTreeMap<u64, u64>, LsmError> {
     let (mut touched, mut bytes) = (BTreeMap::new(), 0);
-    for file in version.level(0) {
+    for file in upper {
         let mut keys = TableIter::new(file.table()?, ReadPolicy::ReadOnce);
         let mut rest = version.overlapping(level, &file.meta().range);
         while let [next, later @ ..] = rest

@@ -23,7 +23,7 @@
 //! and meanwhile their number alone would cause back-pressure.
 //!
 //! When no level is over its target, tables with mostly deletes are moved down to free the deleted
-//! space, and so are range tombstones that free a quarter of what that rewrites.
+//! space, and so are range tombstones that free far more than that rewrites.
 //! When no job is running, the levels above the last are drained until
 //! they are small compared with it, because they may hold newer versions of its keys. The lowest
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
@@ -173,11 +173,28 @@ fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTarget
     }
 }
 
+/// Returns the size up to which a table of level 0 is small.
+pub(super) fn small_bytes_max(options: &LsmOptions) -> u64 {
+    options.memtable_bytes_max / SMALL_TABLE_DIVISOR
+}
+
+/// Counts the tables of level 0. Until writes slow down, all small ones count as the one table that
+/// they will become.
+fn level_zero_count(version: &Version, options: &LsmOptions) -> usize {
+    let tables = version.level(0);
+    if tables.len() >= options.l0_slowdown_files {
+        return tables.len();
+    }
+    let small = tables
+        .iter()
+        .filter(|it| it.weight() <= small_bytes_max(options));
+    tables.len() - small.skip(1).count()
+}
+
 /// Returns the bytes that must be compacted to bring every level within its target.
 pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
     let targets = compute_level_targets(version, options);
-    let level_zero = version.level(0);
-    let waiting = if level_zero.len() >= options.l0_compaction_files {
+    let waiting = if level_zero_count(version, options) >= options.l0_compaction_files {
         version.level_bytes(0)
     } else {
         0
@@ -224,11 +241,12 @@ pub(crate) fn pick(
     // Once back-pressure starts, moving tables down takes priority, because small merges alone
     // would never end.
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
-    if let Some(choice) = (!is_urgent).then(small).flatten() {
+    let is_light = version.level_bytes(0) <= small_bytes_max(options);
+    if let Some(choice) = (!is_urgent || is_light).then(small).flatten() {
         return Some(choice);
     }
     let mut due: Vec<(f64, usize)> = Vec::new();
-    let tables = version.level(0).len();
+    let tables = level_zero_count(version, options);
     if tables >= options.l0_compaction_files {
         due.push((tables as f64 / options.l0_compaction_files as f64, 0));
     }
@@ -292,7 +310,7 @@ fn pick_newest(
     bytes_max: u64,
 ) -> Option<CompactionTask> {
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
-    let small = options.memtable_bytes_max / SMALL_TABLE_DIVISOR;
+    let small = small_bytes_max(options);
     let mut bytes = 0;
     let fits = |file: &&Arc<TableFile>| {
         let size = file.weight();

@@ -314,7 +314,11 @@ fn many_small_tables_of_level_zero_are_merged_with_each_other_first() {
         [3, 4, 5, 6],
         "the large one is not written again"
     );
-    let choice = pick(&of(&[30, 30, 9, 9, 9]), &many_small(), &[]).expect("level 0 is due");
+    assert!(
+        pick(&of(&[30, 30, 9, 9, 9]), &many_small(), &[]).is_none(),
+        "the small ones count as one"
+    );
+    let choice = pick(&of(&[30, 30, 30, 9, 9, 9]), &many_small(), &[]).expect("level 0 is due");
     assert_eq!((choice.from, choice.to), (0, 2), "three are not many");
     let choice = pick(&of(&[27, 9, 9, 9]), &many_small(), &[]).expect("as much as the others");
     assert_eq!((choice.from, choice.to), (0, 0));

@@ -127,3 +127,25 @@ fn a_busy_system_is_not_mistaken_for_a_refused_wait() {
             .is_would_block()
     );
 }
+
+#[test]
+fn drops_under_scattered_writes_rewrite_only_their_neighbours() {
+    let (lsm, mut random) = (open(&SimEnv::new(1)), Prng::new(3));
+    write(&lsm, 0..20_000, 1_000);
+    let before = (lsm.statistics().compaction_write_bytes, stored(&lsm));
+    for start in (1_000..20_000).step_by(4_000) {
+        write(&lsm, (0..50).map(|_| random.below(20_000)), 10);
+        let drop = vec![(key(start), key(start + 2_000))];
+        lsm.ingest(&Ingest {
+            drop,
+            ..Ingest::default()
+        })
+        .expect("drop");
+        lsm.settle().expect("settle");
+    }
+    let (written, freed) = (
+        lsm.statistics().compaction_write_bytes - before.0,
+        before.1 - stored(&lsm),
+    );
+    assert!(written < freed / 4, "{written} bytes to free {freed}");
+}
