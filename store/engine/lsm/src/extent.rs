@@ -15,7 +15,7 @@ use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
 use crate::table::{KeySpan, ReadPolicy, Table};
-use crate::version::{TableFile, Version};
+use crate::version::{TableFile, Version, positions_in};
 
 /// A stretch is subdivided if it holds more than `1 / SUBDIVISION_DIVISOR` of all bytes.
 const SUBDIVISION_DIVISOR: u64 = 64;
@@ -144,6 +144,25 @@ pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8])
         }
     }
     cuts.middle()
+}
+
+/// See [`Lsm::table_start_near_middle`](crate::Lsm::table_start_near_middle).
+pub(crate) fn table_start_near_middle(
+    version: &Version,
+    start: &[u8],
+    end: &[u8],
+) -> Option<Bytes> {
+    let last = version.level(version.level_count() - 1);
+    let later = last[positions_in(last, start, end)].get(1..)?;
+    let total = approximate_contents(version, start, end).bytes;
+    let before =
+        |file: &TableFile| approximate_contents(version, start, &file.meta().range.start).bytes;
+    let at = later.partition_point(|it| before(it) < total / 2);
+    let near = later[at.saturating_sub(1)..].iter().take(2);
+    let (off, key) = near
+        .map(|it| (before(it).abs_diff(total / 2), &it.meta().range.start))
+        .min()?;
+    (off <= total / 5).then(|| key.clone())
 }
 
 /// Returns ascending keys that split the stretches into `parts` parts of about equal size. Returns

@@ -333,6 +333,12 @@ impl Lsm {
         extent::approximate_middle(&self.inner.state(), start, end)
     }
 
+    /// Returns a key that splits the tables' data in `start..end` at 30 to 70 %, and divides no table
+    /// of the last level.
+    pub fn table_start_near_middle(&self, start: &[u8], end: &[u8]) -> Option<Bytes> {
+        extent::table_start_near_middle(&self.inner.state().version, start, end)
+    }
+
     /// Verifies every block of every table on disk, and returns one error per damaged table.
     pub fn verify(&self) -> Vec<LsmError> {
         let state = self.inner.state();

@@ -10,6 +10,9 @@ use crate::version::TableFile;
 /// A table of the last level may end at a boundary from `1 / BOUNDARY_DIVISOR` of the full size.
 const BOUNDARY_DIVISOR: u64 = 8;
 
+/// Maximum number of times that the boundary is looked up for one table.
+const LOOKUPS_MAX: u64 = 64;
+
 /// The ranges that a caller moves or drops as a whole, such as regions. They are only hints.
 ///
 /// Keys with different first bytes always count as being in different ranges.
@@ -30,8 +33,8 @@ pub(crate) enum Alignment<'a> {
 /// The search for the end of one table.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// Whether the table is large enough to end early.
-    is_chosen: bool,
+    /// The size at which `end` is looked up again, because ranges split during a compaction.
+    lookup_bytes: u64,
     end: Option<Bytes>,
 }
 
@@ -46,13 +49,15 @@ impl Cut {
     ) -> bool {
         match alignment {
             Alignment::Ranges(_) if last.first() != next.first() => return true,
-            _ if self.is_chosen => {}
+            _ if bytes < self.lookup_bytes => {}
             Alignment::Ranges(ranges) if bytes >= bytes_max / BOUNDARY_DIVISOR => {
-                (self.is_chosen, self.end) = (true, ranges.end_of(last))
+                (self.lookup_bytes, self.end) =
+                    (bytes + bytes_max / LOOKUPS_MAX, ranges.end_of(last))
             }
             Alignment::Tables(below) if bytes >= bytes_max / 2 => {
                 let later = below.get(below.partition_point(|it| it.meta().range.start <= last));
-                (self.is_chosen, self.end) = (true, later.map(|it| it.meta().range.start.clone()));
+                (self.lookup_bytes, self.end) =
+                    (u64::MAX, later.map(|it| it.meta().range.start.clone()));
             }
             _ => {}
         }

@@ -149,3 +149,22 @@ fn drops_under_scattered_writes_rewrite_only_their_neighbours() {
     );
     assert!(written < freed / 4, "{written} bytes to free {freed}");
 }
+
+#[test]
+fn the_half_after_a_table_start_consists_of_whole_files() {
+    let lsm = open(&SimEnv::new(1));
+    write(&lsm, 0..4_000, 1_000);
+    assert_eq!(lsm.table_start_near_middle(&key(10), &key(20)), None);
+    let middle = lsm
+        .table_start_near_middle(&key(0), &key(4_000))
+        .expect("many tables");
+    let drop = vec![(middle, key(4_000))];
+    lsm.ingest(&Ingest {
+        drop,
+        ..Ingest::default()
+    })
+    .expect("drop");
+    let left = lsm.statistics().levels[6].entries;
+    assert!((1_200..2_800).contains(&left), "{left}");
+    assert!(lsm.snapshot().get(&key(left - 1)).expect("get").is_some());
+}

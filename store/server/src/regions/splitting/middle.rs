@@ -23,8 +23,13 @@ pub fn find_split_key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, 
         .map(|range| (lsm.approximate_size(&range.start, &range.end), range))
         .collect();
     ranges.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
-    for (_, range) in &ranges {
-        let middle = lsm.approximate_middle(&range.start, &range.end);
+    for (size, range) in &ranges {
+        // A table that two regions share must be rewritten when one of them moves.
+        let is_large = *size >= lsm.options().table_bytes_max / 2;
+        let aligned = is_large.then(|| lsm.table_start_near_middle(&range.start, &range.end));
+        let middle = aligned
+            .flatten()
+            .or_else(|| lsm.approximate_middle(&range.start, &range.end));
         if let Some(boundary) = middle.and_then(|key| boundary_inside(region, &key)) {
             return Ok(Some(boundary));
         }
