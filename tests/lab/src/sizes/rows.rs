@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_cluster::bench::{Bench, key};
-use tinykv_cluster::{Cluster, Node, Usage, health, scenario};
+use tinykv_cluster::{Cluster, Node, Usage, health, operator, scenario};
 use tinykv_env::Prng;
 use tokio::time::{Instant, sleep};
 
@@ -65,6 +65,8 @@ pub(super) async fn moves(ctl: &Path, report: &mut Report) -> Outcome {
         Records::text(800, 1_024),
     );
     cluster.json("config set replica_count 1");
+    // The fill leaves regions hot, and they would move back as they cool.
+    cluster.json("config set hot_limit 0");
     records.fill(&cluster).await?;
     let mut bench = Bench::start(
         &cluster,
@@ -80,7 +82,7 @@ pub(super) async fn moves(ctl: &Path, report: &mut Report) -> Outcome {
         metric(&cluster, 0, "level_bytes").await?,
     );
     cluster.start(Node::Store(1))?;
-    sleep(Duration::from_secs(20)).await;
+    move_every_second_region(&cluster, records.keys).await?;
     cluster.poll_until(&["operator", "list"], |it| it.trim() == "[]");
     bench.stop().await?;
     settle(&processes(&cluster)).await?;
@@ -107,6 +109,26 @@ pub(super) async fn moves(ctl: &Path, report: &mut Report) -> Outcome {
     Ok(())
 }
 
+/// Leaves each moved region's neighbours on the first store, which is the worst case.
+async fn move_every_second_region(cluster: &Cluster, keys: u64) -> Outcome {
+    let (placements, limit) = (cluster.placements(), Duration::from_secs(120));
+    cluster.poll_until(&["store", "list"], |it| it.matches("\"up\"").count() == 2);
+    let stores = cluster.json("store list");
+    let ids = stores[0]["id"]
+        .as_u64()
+        .zip(stores[1]["id"].as_u64())
+        .ok_or("a store has no id")?;
+    let overview = health::overview(&placements)
+        .await
+        .ok_or("placement does not respond")?;
+    let mut samples = Vec::from_iter((0..100).map(|it| key(keys * it / 100)));
+    samples.dedup_by_key(|it| operator::region_of(&overview, it));
+    for key in samples.iter().skip(1).step_by(2) {
+        operator::move_peer(&placements, key, ids, limit).await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn reads(ctl: &Path, report: &mut Report) -> Outcome {
     let (cluster, records) = (
         start(ctl, (1, 1), &["--memory=96MiB"])?,
@@ -117,7 +139,17 @@ pub(super) async fn reads(ctl: &Path, report: &mut Report) -> Outcome {
     let get = call_cost(&cluster, &format!("get --keys {}", records.keys)).await?;
     report.limit("reads for a get", get.reads, 1.2);
     report.limit("KB read for a get", get.read_bytes / 1e3, 6.0);
-    let scan = call_cost(&cluster, "scan --callers 16 --keys 10000").await?;
+    drop(cluster);
+    let (cluster, records) = (
+        start(ctl, (1, 1), &["--memory=512MiB"])?,
+        Records::noise(30, 100),
+    );
+    records.fill(&cluster).await?;
+    let scan = call_cost(
+        &cluster,
+        &format!("scan --callers 16 --keys {}", records.keys),
+    )
+    .await?;
     report.limit("switches for a cached scan", scan.switches, 0.3);
     println!(
         "  CPU time: {:.0} µs for a get, {:.0} µs for a scan of 50",

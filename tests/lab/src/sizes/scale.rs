@@ -7,9 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_cluster::bench::key;
 use tinykv_cluster::cost::Threads;
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_cluster::{Cluster, Node, bench, scenario};
 use tinykv_command::value::StoredValue;
 use tinykv_env::OsEnv;
 use tinykv_lsm::{FlushCursor, Ingest, Lsm, LsmOptions, SstWriter, WriteBatch};
@@ -36,7 +35,7 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
         let client =
             tinykv_cluster::load::client(&cluster.placements(), Duration::from_secs(60)).await?;
         while metric(&cluster, 0, "flushes_total").await? < 1.0 {
-            client.put("z", vec![0; 1 << 20]).await?;
+            client.put("a", vec![0; 1 << 20]).await?;
         }
         scenario::stop(&mut cluster, Node::Store(0)).await?;
         let lsm = Lsm::open(
@@ -87,6 +86,15 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
     Ok(())
 }
 
+/// Returns ascending keys. `bench` would replace its keys if it found more than it reads.
+fn key(number: u64) -> String {
+    if number < REGIONS[0] * REGION_KEYS {
+        bench::key(number)
+    } else {
+        format!("unread/{number:012}")
+    }
+}
+
 fn engine_key(number: u64) -> Bytes {
     format!("r{}", key(number)).into()
 }
@@ -113,7 +121,7 @@ fn add_tables(lsm: &Lsm, dir: &Path, tables: u64) -> Outcome {
 fn engine_costs(lsm: &Lsm) -> Outcome<[f64; 2]> {
     let mut cursor = FlushCursor::default();
     let flush = median_us(&mut || {
-        lsm.write(WriteBatch::new().put("rzz", StoredValue::encode_plain(b"")))?;
+        lsm.write(WriteBatch::new().put("raa", StoredValue::encode_plain(b"")))?;
         lsm.flush()?;
         black_box(lsm.flushed_since(&mut cursor));
         Ok(lsm.settle()?)

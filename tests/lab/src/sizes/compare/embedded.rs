@@ -125,7 +125,7 @@ fn db_bench(system: System, workload: Workload, phase: Phase, dir: &Path) -> Com
 fn parse_db_bench(text: &str) -> Option<Speed> {
     Some(Speed {
         per_second: text
-            .split_once(" ops/sec")?
+            .split_once(" ops/sec ")?
             .0
             .split_whitespace()
             .next_back()?
