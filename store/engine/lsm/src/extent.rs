@@ -219,6 +219,10 @@ impl<'a> SplitCandidates<'a> {
             return;
         }
         let behind = self.ends_by(&stretch.last);
+        // A stretch around the whole range says nothing about its middle, however large it is.
+        if behind && stretch.after.as_ref() < self.start {
+            return;
+        }
         // The part inside the range is unknown, so count half, which minimises the worst-case
         // error.
         let bytes = if stretch.after.as_ref() < self.start || behind {

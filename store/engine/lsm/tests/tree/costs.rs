@@ -168,3 +168,21 @@ fn the_half_after_a_table_start_consists_of_whole_files() {
     assert!((1_200..2_800).contains(&left), "{left}");
     assert!(lsm.snapshot().get(&key(left - 1)).expect("get").is_some());
 }
+
+#[test]
+fn wide_tables_do_not_shift_the_middle_of_a_narrow_range() {
+    let (lsm, mut random) = (open(&SimEnv::new(1)), Prng::new(4));
+    write(&lsm, 0..4_000, 1_000);
+    lsm.separate_values(4_096);
+    for _ in 0..20 {
+        let mut value = vec![0; 20_000];
+        random.fill(&mut value);
+        lsm.write(WriteBatch::new().put(key(0), value).put(key(4_000), ""))
+            .expect("write");
+        lsm.flush().expect("flush");
+    }
+    let middle = lsm
+        .approximate_middle(&key(1_000), &key(1_200))
+        .expect("a key");
+    assert!((key(1_070)..key(1_130)).contains(&middle), "{middle:?}");
+}
