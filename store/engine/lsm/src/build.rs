@@ -31,6 +31,10 @@ pub use cuts::Boundaries;
 /// Bytes written between two progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 << 10;
 
+/// A job moves values of this many times their table's size, or a full table's if that is more. One
+/// table may refer to many GiB, and moving all at once would stall writes.
+const MOVED_FACTOR: u64 = 8;
+
 /// The knowledge about a key in the tables that are not being merged.
 pub(crate) enum OtherTables<'a> {
     /// A test of whether no older version can exist.
@@ -80,6 +84,7 @@ pub(crate) fn build_tables(
         table_start: output.start.map(<[u8]>::to_vec),
         created: Vec::new(),
         finished: Vec::new(),
+        moved_bytes: 0,
         unreported_bytes: 0,
         on_progress: wrote,
     };
@@ -115,6 +120,8 @@ struct Builder<'a> {
     open: Option<(u64, TableWriter)>,
     cut: Cut,
     values: ValueWriter<'a>,
+    /// Bytes of the values that were moved out of their files.
+    moved_bytes: u64,
     /// The user key at which the last table ended; initially the start of the output range.
     table_start: Option<Vec<u8>>,
     /// Numbers of all files created.
@@ -187,7 +194,12 @@ impl Builder<'_> {
         others: &mut OtherTables<'_>,
     ) -> Result<(), LsmError> {
         let (user, (reference, at)) = (key::user_key(internal), values::locate(table, encoded)?);
-        if !table.values[at].is_vacated(&self.inner.options)
+        let options = &self.inner.options;
+        let budget = options
+            .table_bytes_max
+            .max(MOVED_FACTOR * table.meta().size);
+        let may_move = self.moved_bytes < budget || table.values[at].damage.gaps().is_some();
+        if !(may_move && table.values[at].is_vacated(options))
             && self
                 .output
                 .filter
@@ -204,6 +216,7 @@ impl Builder<'_> {
                 others,
             );
         }
+        self.moved_bytes += u64::from(reference.stored);
         match values::read(table, user, encoded, ReadPolicy::ReadOnce) {
             Ok(value) => self.add_if_needed(
                 &key::encode(user, key::sequence(internal), Kind::Put),

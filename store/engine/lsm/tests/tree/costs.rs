@@ -186,3 +186,20 @@ fn wide_tables_do_not_shift_the_middle_of_a_narrow_range() {
         .expect("a key");
     assert!((key(1_070)..key(1_130)).contains(&middle), "{middle:?}");
 }
+
+#[test]
+fn values_are_collected_in_short_jobs() {
+    let (lsm, mut batch) = (open(&SimEnv::new(1)), WriteBatch::new());
+    lsm.separate_values(4_096);
+    write(&lsm, 0..2_000, 16_000);
+    for number in (0..2_000).step_by(2) {
+        batch.delete(key(number));
+    }
+    lsm.write(&batch).expect("write");
+    lsm.flush().expect("flush");
+    while let Some(job) = lsm.plan() {
+        let written = job.run().expect("run").bytes_written;
+        assert!(written < 1 << 20, "{written}");
+    }
+    assert!(stored(&lsm) < 1_400 * 16_000, "{}", stored(&lsm));
+}
