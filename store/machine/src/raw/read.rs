@@ -363,7 +363,6 @@ impl View<'_> {
         let Some(mut range) = space.clamp(self.region, lower, upper) else {
             return Ok(());
         };
-
         let mut time = None;
         let mut iter = self.iter(&range.start, &range.end)?;
         loop {

@@ -2,8 +2,7 @@
 //!
 //! Each region's directory entry has its own counters. A request updates them with a few relaxed
 //! atomic additions, takes no lock, and shares nothing with requests for other regions.
-//! Only the first request after a reading lists its region as active.
-//! The
+//! Only the first request after a reading lists its region as active. The
 //! counters only increase. Each reporter keeps its last reading and reports the difference, so
 //! reporters do not interfere with each other.
 //!

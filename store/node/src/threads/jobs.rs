@@ -49,7 +49,6 @@ impl<S: StateMachine> Jobs<S> {
                 Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => {
                     return JobProgress::Again;
                 }
-
                 other => other.map_err(read_error),
             };
             shards.post(Event::EntriesFetched { request, entries });

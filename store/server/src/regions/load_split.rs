@@ -149,7 +149,6 @@ struct LoadSplitter {
 impl LoadSplitter {
     fn poll(&mut self) {
         let now = self.context.platform.now();
-
         let found = self
             .context
             .flows

@@ -2,7 +2,8 @@
 //!
 //! Each region counts its own traffic ([`tinykv_node::regions::traffic`]). Once a second, [`Flows::poll`]
 //! polls the active regions, adds their new traffic to the store's total, and finds those that have become
-//! busy enough to be reported sooner than idle ones. A region without requests costs nothing, causes no wakeup and is not reported early.
+//! busy enough to be reported sooner than idle ones. A region without requests costs nothing,
+//! causes no wakeup and is not reported early.
 //!
 //! A heartbeat reports the traffic since the previous one ([`FlowBaseline`]), with the interval that it
 //! covers. Intervals are reported in whole seconds, so a heartbeat within a second of the previous
@@ -163,7 +164,6 @@ impl Flows {
 
 #[cfg(test)]
 mod tests {
-
     use tinykv_raft::PeerId;
     use tinykv_replica::{Region, RegionChange, RegionState};
 
