@@ -109,6 +109,8 @@ pub struct Replica<S: StateMachine> {
     dismissing: Vec<Peer>,
     /// On a leader, the most recent peers dismissed since the group last hibernated.
     dismissed: Vec<Peer>,
+    /// The ticks since the last new dismissal.
+    dismissed_ticks: u32,
     /// The last announced role, leader and term.
     leadership: LeadershipChange,
     /// Peers outside the region that contacted this peer, kept so that they can be answered.

@@ -237,6 +237,7 @@ impl<S: StateMachine> Replica<S> {
             published: None,
             dismissing: Vec::new(),
             dismissed: Vec::new(),
+            dismissed_ticks: 0,
             non_members: BTreeMap::new(),
             last_heard: BTreeMap::new(),
             idle: IdleState::default(),

@@ -20,6 +20,9 @@ use crate::outcome::{BusyReason, MembershipRefusal, Refusal};
 use crate::region::{Peer, PeerRole, Region, RegionEpoch, RegionState, RoutingRange};
 use crate::run::{Run, busy};
 
+/// Ticks before the first repetition of a dismissal.
+const DISMISSAL_REPEAT_TICKS: u32 = 160;
+
 impl<S: StateMachine> Replica<S> {
     /// Checks a change, and returns the configuration that it would enter.
     pub(super) fn configuration_after(
@@ -196,6 +199,7 @@ impl<S: StateMachine> Replica<S> {
             for removed in std::mem::take(&mut self.dismissing) {
                 self.send_removed(removed, run);
                 self.dismissed.push(removed);
+                self.dismissed_ticks = 0;
             }
             let extra = self.dismissed.len().saturating_sub(NON_MEMBERS_MAX);
             self.dismissed.drain(..extra);
@@ -206,6 +210,22 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn renotify_removed_peers(&mut self, run: &mut Run<'_, S::Reply>) {
         for removed in std::mem::take(&mut self.dismissed) {
             self.send_removed(removed, run);
+        }
+    }
+
+    /// Repeats the dismissals of a group that never hibernates, at doubling intervals. A peer that was
+    /// down may have lost the log that names the others, and then cannot ask them.
+    pub(super) fn maybe_repeat_dismissals(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
+        if self.dismissed.is_empty() || run.config.hibernate_after_ticks.is_some() {
+            return;
+        }
+        let round = |ticks: u32| (ticks / DISMISSAL_REPEAT_TICKS).checked_ilog2();
+        let before = round(self.dismissed_ticks);
+        self.dismissed_ticks = self.dismissed_ticks.saturating_add(ticks);
+        if round(self.dismissed_ticks) > before && self.is_leader() {
+            for removed in &self.dismissed {
+                self.send_removed(*removed, run);
+            }
         }
     }
 

@@ -199,6 +199,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn tick_in_service(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.tick_merge(run);
+        self.maybe_repeat_dismissals(ticks, run);
         self.want_support(run);
         let doubted = self.raft.doubts_leader();
         self.raft.tick(run.now);
