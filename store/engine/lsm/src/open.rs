@@ -1,9 +1,8 @@
-//! Opens a tree: reads the MANIFEST, removes unreferenced files, and starts a new MANIFEST.
+//! Opens a tree: reads the MANIFEST, starts a new one, and removes unreferenced files.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
-
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use tinykv_env::{DirEntry, Env};
@@ -70,7 +69,8 @@ pub(crate) fn open(
         manifest.sync_data().map_err(LsmError::from_sync)?;
         env.sync_dir(dir).map_err(LsmError::from_sync)?;
     }
-    remove_orphans(env, dir, &state, manifest_in_force, &entries)?;
+    remove_stale_manifests(env, dir, manifest_in_force, &entries)?;
+    let orphans = orphan_tables(dir, &state, &entries);
     if manifest_in_force.is_none()
         && let Some(parent) = dir.parent()
     {
@@ -89,8 +89,10 @@ pub(crate) fn open(
             *index = index.saturating_sub(1);
         }
     }
-    let mut manifest = Manifest::create(env, dir, number, state)?;
-    manifest.repair()?;
+    let Some(manifest) = start_manifest(&context, number, state, &orphans)? else {
+        drop(lock);
+        return open(Arc::clone(env), dir, options);
+    };
     if let Some(old) = manifest_in_force {
         env.remove_file(&dir.join(manifest_name(old)))?;
     }
@@ -207,26 +209,49 @@ fn build_version(
     })
 }
 
-/// Removes the files left by a crash: unreferenced tables, other MANIFESTs, and a temporary
-/// CURRENT.
-fn remove_orphans(
+/// Starts a MANIFEST, and only then removes the `orphans`. After a failed sync, the edit that dropped
+/// them may exist only in the page cache, and no later sync of the old MANIFEST writes it.
+///
+/// Returns `None` if the disk was full, and they were removed to make room for another attempt.
+fn start_manifest(
+    context: &FileContext,
+    number: u64,
+    state: ManifestState,
+    orphans: &[PathBuf],
+) -> Result<Option<Manifest>, LsmError> {
+    let created = Manifest::create(&context.env, &context.dir, number, state);
+    let manifest = match created.and_then(|mut it| it.repair().map(|()| it)) {
+        Err(error) if error.is_disk_full() && !orphans.is_empty() => None,
+        other => Some(other?),
+    };
+    for path in orphans {
+        context.env.remove_file(path)?;
+    }
+    Ok(manifest)
+}
+
+/// Returns the tables and value files that the MANIFEST does not name.
+fn orphan_tables(dir: &Path, state: &ManifestState, entries: &[DirEntry]) -> Vec<PathBuf> {
+    let needed = state.file_numbers();
+    entries
+        .iter()
+        .filter(|it| !it.is_dir && table_number(&it.name).is_some_and(|it| !needed.contains(&it)))
+        .map(|it| dir.join(&it.name))
+        .collect()
+}
+
+/// Removes the other MANIFESTs and the temporary CURRENT that a crash has left.
+fn remove_stale_manifests(
     env: &Arc<dyn Env>,
     dir: &Path,
-    state: &ManifestState,
     manifest_in_force: Option<u64>,
     entries: &[DirEntry],
 ) -> Result<(), LsmError> {
     let in_force = manifest_in_force.map(manifest_name);
-    let needed = state.file_numbers();
     for entry in entries.iter().filter(|entry| !entry.is_dir) {
-        let orphan = match table_number(&entry.name) {
-            Some(number) => !needed.contains(&number),
-            None => {
-                entry.name == CURRENT_TMP
-                    || (is_manifest_name(&entry.name) && in_force.as_deref() != Some(&entry.name))
-            }
-        };
-        if orphan {
+        if entry.name == CURRENT_TMP
+            || (is_manifest_name(&entry.name) && in_force.as_deref() != Some(&entry.name))
+        {
             env.remove_file(&dir.join(&entry.name))?;
         }
     }

@@ -256,10 +256,31 @@ fn a_failed_sync_is_fatal_and_loses_nothing_durable() {
             let env = SimEnv::new(seed);
             env.fail_sync_at(sync);
             let known = run_until_final(&env, &history, &what);
+            // The process restarts with its page cache, and power fails while it opens the tree.
+            env.crash(CrashMode::KeepAll);
+            crash_in_recovery(&env, &history, &known, &tiny(), &what);
             env.crash(CrashMode::DropUnsynced);
             recover(&env, &history, &known, &tiny(), &what);
         }
     }
+}
+
+#[test]
+fn an_orphan_that_fills_the_disk_is_removed() {
+    let env = SimEnv::new(1);
+    let open = || Lsm::open(env.shared(), Path::new(DIR), tiny()).map(drop);
+    open().expect("a new tree");
+    let (shared, path) = (env.shared(), Path::new(DIR).join("00000099.sst"));
+    shared
+        .create(&path)
+        .and_then(|it| it.write_at(&vec![1; 100_000], 0))
+        .expect("written");
+    env.set_capacity(Some(100_000));
+    // The simulated disk frees the space of removed files only when power fails.
+    assert!(open().is_err_and(|it| it.is_disk_full()));
+    assert!(!shared.exists(&path).expect("a lookup"));
+    env.crash(CrashMode::DropUnsynced);
+    open().expect("there is room");
 }
 
 fn run_until_final(env: &SimEnv, history: &[Step], what: &str) -> Known {
