@@ -22,7 +22,8 @@ const TABLE: &[(Rank, &str)] = &[
         "sentinel get-master-addr-by-name mymaster, sentinel master mymaster, sentinel myid, \
          sentinel replicas mymaster, sentinel sentinels mymaster, sentinel ckquorum mymaster, \
          subscribe +switch-master; unsubscribe, cluster slots, asking, readonly, readwrite, \
-         acl cat, acl genpass",
+         acl cat, acl genpass, psubscribe [-+]odown; punsubscribe, subscribe +sentinel; unsubscribe, \
+         subscribe +slave; unsubscribe, subscribe +reboot; unsubscribe",
     ),
     (
         Administrator,

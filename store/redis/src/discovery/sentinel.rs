@@ -10,13 +10,19 @@ use super::election::{Endpoint, Topology, node_id};
 use super::probes::PROBE_TIMEOUT;
 use crate::pubsub::StoreId;
 
-/// The channels that clients subscribe to at a sentinel. Only the first three have events here.
-const EVENT_CHANNELS: [&str; 5] = [
-    "+switch-master",
-    "+sdown",
-    "-sdown",
-    "+replica-reconf-done",
-    "+slave-reconf-done",
+/// The events that clients subscribe to at a sentinel, without their signs. Only the first two occur here.
+const EVENTS: [&str; 11] = [
+    "switch-master",
+    "sdown",
+    "odown",
+    "sentinel",
+    "slave",
+    "replica",
+    "reboot",
+    "failover-end",
+    "convert-to-slave",
+    "slave-reconf-done",
+    "replica-reconf-done",
 ];
 
 /// A subcommand of `SENTINEL`, with the name of the primary that it asks about.
@@ -66,9 +72,15 @@ impl SentinelQuery {
     }
 }
 
-/// Returns whether a channel is one of Sentinel's, to which any user may subscribe.
-pub(crate) fn is_event_channel(channel: &[u8]) -> bool {
-    EVENT_CHANNELS.iter().any(|it| it.as_bytes() == channel)
+/// Returns whether a channel or a pattern stands only for Sentinel's events, to which any user may subscribe.
+pub(crate) fn is_event_channel(name: &[u8]) -> bool {
+    match name {
+        [b'+' | b'-', event @ ..] | [b'[', b'-', b'+', b']', event @ ..] => {
+            EVENTS.iter().any(|it| it.as_bytes() == event)
+        }
+        // node-redis omits the sign.
+        _ => name == b"switch-master",
+    }
 }
 
 /// Returns the channel and the text of each event between two topologies.

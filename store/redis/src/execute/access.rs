@@ -161,6 +161,7 @@ pub(crate) fn check_subscription(
         Kind::Shard => caller.check_keys(Read, Raw, names),
         Kind::Pattern => names
             .iter()
+            .filter(|it| !is_event_channel(it))
             .try_for_each(|it| check_pattern(Read, Keyspace::All, Some(it), caller)),
     }
 }
