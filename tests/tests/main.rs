@@ -70,6 +70,6 @@ fn metric(cluster: &Cluster, store: usize, name: &str) -> u64 {
 fn playground_offset() -> u16 {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     std::iter::repeat_with(|| free_ports(1).expect("a port")[0] - 20_160)
-        .find(|offset| is_free(2_379 + offset) && is_free(6_380 + offset))
+        .find(|offset| [2_379, 6_380, 7_340].iter().all(|it| is_free(it + offset)))
         .expect("the iterator is endless")
 }

@@ -225,7 +225,10 @@ async fn supervise(
 /// behind.
 fn check_addresses(planned: &[ProcessConfig]) -> Result<(), String> {
     for planned in planned {
-        for address in std::iter::once(&planned.address).chain(&planned.resp_address) {
+        for address in std::iter::once(&planned.address)
+            .chain(&planned.resp_address)
+            .chain(&planned.discovery_address)
+        {
             TcpListener::bind(address).map_err(|error| {
                 format!(
                     "{address}: {error} for {}; give --port-offset N to move every port",

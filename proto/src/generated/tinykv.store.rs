@@ -401,6 +401,9 @@ pub struct RedisPort {
     /// The address for clients, as `HOST:PORT`.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
+    /// The discovery port on the same host; 0 if there is none.
+    #[prost(uint32, tag = "3")]
+    pub discovery_port: u32,
 }
 /// A frame on a link between stores.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

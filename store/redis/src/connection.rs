@@ -259,6 +259,7 @@ impl<'a> Connection<'a> {
         executor.metrics.on_open();
         let session = Session {
             id: client.id,
+            is_on_discovery_port: client.endpoints.local.port() != executor.port(),
             user: certified.name().map(str::to_owned),
             shared: Arc::clone(&executor.shared),
             ..Session::default()

@@ -3,6 +3,9 @@
 //! The stores name one of them as the *primary*. That is only advice: any store serves any key, so two
 //! stores that briefly name different primaries do no harm. The choice therefore needs no log and no
 //! placement. A store sends nothing and sets no timer until a client of the cluster first asks.
+//! A store may have a second port, the *discovery port*, for clients that need another kind of server beside the
+//! primary. It reports the mode `sentinel`, and in cluster mode it acts as a master that redirects.
+//!
 //!
 //! * `election` chooses the primary from the stores' reports, without I/O.
 //! * `sentinel` and `slots` describe the result in the two protocols.

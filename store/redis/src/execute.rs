@@ -200,6 +200,11 @@ impl Executor {
         self.settings.version() >= Some(SHARED_CLIENTS_FROM)
     }
 
+    /// Returns the number of the Redis port.
+    pub(crate) fn port(&self) -> u16 {
+        self.process.port
+    }
+
     /// Returns the mode for the cluster version in force.
     pub(crate) fn mode(&self) -> Mode {
         if self.settings.version() >= Some(UNITS_FROM) {

@@ -1,9 +1,10 @@
-//! Binds the port and accepts connections.
+//! Binds the ports and accepts connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use prometheus_client::metrics::counter::Counter;
@@ -27,32 +28,33 @@ use crate::notifications::Notifier;
 /// The TCP keepalive time for idle client connections.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// A bound port that is not serving yet.
+/// The bound ports, which are not serving yet.
 #[derive(Debug)]
 pub struct Listener {
     acceptor: Acceptor,
     guard: Arc<Guard>,
     address: SocketAddr,
+    /// The [discovery port](crate::discovery), if there is one.
+    discovery: Option<(Acceptor, SocketAddr)>,
 }
 
 impl Listener {
-    /// Binds the port, so that any problem with the address is reported at startup.
+    /// Binds the ports, so that any problem with the address is reported at startup.
     ///
     /// # Errors
     /// [`Failure::Configuration`] when the address is in use or cannot be listened on.
-    pub async fn bind(address: SocketAddr) -> Result<Listener, Failure> {
-        let refuse = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::AddrInUse => {
-                Failure::configuration(format!("the --resp-addr {address} is already in use"))
-            }
-            _ => Failure::configuration(format!("cannot listen on --resp-addr {address}: {error}")),
-        };
-        let listener = listen(address).map_err(refuse)?;
-        let address = listener.local_addr().map_err(refuse)?;
+    pub async fn bind(
+        address: SocketAddr,
+        discovery_port: Option<u16>,
+    ) -> Result<Listener, Failure> {
+        let (acceptor, address) = bind_port("--resp-addr", address)?;
+        let discovery = discovery_port
+            .map(|port| bind_port("--resp-discovery-port", SocketAddr::new(address.ip(), port)));
         Ok(Listener {
-            acceptor: Acceptor::new(listener, "RESP", Some(KEEPALIVE)),
+            acceptor,
             guard: Arc::default(),
             address,
+            discovery: discovery.transpose()?,
         })
     }
 
@@ -65,6 +67,19 @@ impl Listener {
     /// Returns the bound address, which differs from the requested one if its port was 0.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the bound discovery port.
+    pub fn discovery_port(&self) -> Option<u16> {
+        self.discovery.as_ref().map(|(_, address)| address.port())
+    }
+
+    async fn accept(&mut self) -> TcpStream {
+        let discovery = self.discovery.as_mut().map(|(it, _)| it.next(|| {}));
+        tokio::select! {
+            stream = self.acceptor.next(|| {}) => stream,
+            Some(stream) = OptionFuture::from(discovery) => stream,
+        }
     }
 }
 
@@ -102,12 +117,8 @@ impl RespServer {
 
     /// Accepts connections until `stop` is requested. Each connection runs in its own task and, on
     /// `stop`, replies to its pending commands before it closes.
-    pub async fn serve(self: Arc<RespServer>, listener: Listener, tasks: Tasks, stop: Stop) {
-        let Listener {
-            mut acceptor,
-            guard,
-            ..
-        } = listener;
+    pub async fn serve(self: Arc<RespServer>, mut listener: Listener, tasks: Tasks, stop: Stop) {
+        let guard = Arc::clone(&listener.guard);
         let started = Instant::now();
         // A new store would otherwise refuse its first clients because of its cluster version.
         while self.executor.settings.version().is_none()
@@ -129,7 +140,7 @@ impl RespServer {
         let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {
-                stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
+                stream = listener.accept(), if handshakes.len() < guard.handshakes_max() => {
                     if let (Some(permit), Ok(peer), Ok(local)) = (self.admit(&stream), stream.peer_addr(), stream.local_addr()) {
                         let address = Endpoints { peer, local };
                         let accepted = Arc::clone(&guard).accept_redis(stream);
@@ -167,4 +178,16 @@ impl RespServer {
         }
         permit
     }
+}
+
+fn bind_port(flag: &str, address: SocketAddr) -> Result<(Acceptor, SocketAddr), Failure> {
+    let refuse = |error: std::io::Error| {
+        Failure::configuration(match error.kind() {
+            std::io::ErrorKind::AddrInUse => format!("the {flag} {address} is already in use"),
+            _ => format!("cannot listen on {flag} {address}: {error}"),
+        })
+    };
+    let listener = listen(address).map_err(refuse)?;
+    let address = listener.local_addr().map_err(refuse)?;
+    Ok((Acceptor::new(listener, "RESP", Some(KEEPALIVE)), address))
 }

@@ -102,7 +102,9 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         .await?
         .with_connection_limits(shares);
     let resp = match settings.resp_addr {
-        Some(address) => Some(tinykv_redis::Listener::bind(address).await?),
+        Some(address) => {
+            Some(tinykv_redis::Listener::bind(address, settings.resp_discovery_port).await?)
+        }
         None => None,
     };
     let env = OsEnv::shared();

@@ -10,6 +10,8 @@ const PLACEMENT_PORT: u16 = 2379;
 const STORE_PORT: u16 = 20160;
 /// The first store's Redis port. Further stores use consecutive ports.
 const RESP_PORT: u16 = 6380;
+/// The first store's discovery port. Further stores use consecutive ports.
+const DISCOVERY_PORT: u16 = 7340;
 /// Maximum number of processes per role, which keeps the roles' port ranges from overlapping.
 const PROCESSES_MAX: u16 = 64;
 
@@ -40,6 +42,8 @@ pub(crate) struct ProcessConfig {
     pub(crate) address: String,
     /// A store's listen address for the Redis protocol.
     pub(crate) resp_address: Option<String>,
+    /// A store's listen address for the discovery by Redis clients.
+    pub(crate) discovery_address: Option<String>,
     pub(crate) data_dir: PathBuf,
     pub(crate) log: PathBuf,
     /// The command-line arguments, without the program name.
@@ -85,6 +89,11 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfi
             process.arguments.push("--resp-flush=on".to_owned());
         }
         process.resp_address = Some(resp_address);
+        let discovery_port = port(DISCOVERY_PORT, number);
+        process
+            .arguments
+            .push(format!("--resp-discovery-port={discovery_port}"));
+        process.discovery_address = Some(format!("127.0.0.1:{discovery_port}"));
         planned.push(process);
     }
     Ok(planned)
@@ -139,6 +148,7 @@ pub(super) fn process_config(
         name,
         address,
         resp_address: None,
+        discovery_address: None,
         data_dir,
         arguments,
     }
@@ -190,7 +200,8 @@ mod tests {
                 "127.0.0.1:2379",
                 "--resp-addr",
                 "127.0.0.1:6380",
-                "--resp-flush=on"
+                "--resp-flush=on",
+                "--resp-discovery-port=7340"
             ]
         );
     }

@@ -22,7 +22,7 @@ pub(crate) struct Endpoints {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: u64,
-    pub(super) endpoints: Endpoints,
+    pub(crate) endpoints: Endpoints,
     pub(super) opened: Instant,
     pub(crate) description: Mutex<Description>,
     /// The time and the name of the last command.

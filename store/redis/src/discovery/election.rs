@@ -23,6 +23,8 @@ pub struct Endpoint {
     pub host: String,
     /// The TCP port.
     pub port: u16,
+    /// The discovery port on the same host.
+    pub discovery_port: Option<u16>,
 }
 
 /// A choice of the primary. The greater of two prevails.
@@ -187,7 +189,16 @@ impl Endpoint {
         Some(Endpoint {
             host: host.trim_matches(['[', ']']).to_owned(),
             port: port.parse().ok()?,
+            discovery_port: None,
         })
+    }
+
+    /// Returns the address of the discovery port, or this one if there is none.
+    pub(super) fn for_discovery(&self) -> Endpoint {
+        Endpoint {
+            port: self.discovery_port.unwrap_or(self.port),
+            ..self.clone()
+        }
     }
 }
 

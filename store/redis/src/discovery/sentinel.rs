@@ -35,6 +35,8 @@ pub(crate) enum SentinelQuery {
     Quorum(Bytes),
     Primaries,
     OwnId,
+    /// `ROLE` on the discovery port.
+    Role,
 }
 
 impl SentinelQuery {
@@ -43,8 +45,12 @@ impl SentinelQuery {
         use SentinelQuery::{Address, OwnId, Primaries, Primary, Quorum, Replicas, Sentinels};
         let is_known = |name: &Bytes| names.iter().any(|it| it.as_bytes() == name);
         match (self, topology) {
+            (SentinelQuery::Role, _) => Reply::Array(vec![
+                Reply::text("sentinel"),
+                Reply::Array(names.iter().map(Reply::text).collect()),
+            ]),
             (Address(name), Some(topology)) if is_known(name) => {
-                let Endpoint { host, port } = topology.primary();
+                let Endpoint { host, port, .. } = topology.primary();
                 Reply::Array(vec![Reply::text(host), Reply::text(port)])
             }
             (Address(_), _) => Reply::NullArray,
@@ -61,7 +67,8 @@ impl SentinelQuery {
             (Primary(name), Some(topology)) => primary(&String::from_utf8_lossy(name), topology),
             (Sentinels(_), Some(topology)) => {
                 let others = topology.without(topology.own);
-                let others = others.map(|(id, at)| fields(&node_id(id), id, at, "sentinel"));
+                let others = others
+                    .map(|(id, at)| fields(&node_id(id), id, &at.for_discovery(), "sentinel"));
                 Reply::Array(others.map(Reply::record).collect())
             }
             (Quorum(_), Some(topology)) => {
@@ -93,7 +100,7 @@ pub(super) fn events(name: &str, old: &Topology, new: &Topology) -> Vec<(&'stati
     for (channel, with, without) in [("+sdown", old, new), ("-sdown", new, old)] {
         for (id, endpoint) in with.without(new.own) {
             if !without.stores.contains_key(&id) {
-                let (id, at) = (node_id(id), words(endpoint));
+                let (id, at) = (node_id(id), words(&endpoint.for_discovery()));
                 events.push((channel, format!("sentinel {id} {at} @ {name} {to}")));
             }
         }

@@ -67,6 +67,7 @@ pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
     *session = Session {
         id: session.id,
         mode: session.mode,
+        is_on_discovery_port: session.is_on_discovery_port,
         shared: Arc::clone(&session.shared),
         ..Session::default()
     };
@@ -120,10 +121,7 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Integer(protocol.version())),
         ("id", Reply::count(session.id)),
-        (
-            "mode",
-            Reply::text(mode_name(session.shared.is_cluster_mode)),
-        ),
+        ("mode", Reply::text(mode_name(session))),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),
     ]);

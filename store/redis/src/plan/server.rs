@@ -6,6 +6,7 @@ use std::time::Duration;
 use tinykv_process::program;
 
 use super::{Action, Arguments, Call, Plan, Reply, Session};
+use crate::discovery::{Query, SentinelQuery};
 use crate::limits::CONNECTIONS_MAX;
 use crate::plan::legacy::MultiMode;
 
@@ -16,9 +17,13 @@ pub(super) const SERVER: &str = "tinykv";
 /// commands to send.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
+const SENTINEL_MODE: &str = "sentinel";
+
 /// Returns the mode that `HELLO` and `INFO` report.
-pub(super) fn mode_name(is_cluster_mode: bool) -> &'static str {
-    if is_cluster_mode {
+pub(super) fn mode_name(session: &Session) -> &'static str {
+    if session.is_on_discovery_port {
+        SENTINEL_MODE
+    } else if session.shared.is_cluster_mode {
         "cluster"
     } else {
         "standalone"
@@ -29,7 +34,12 @@ pub(super) fn dbsize(_: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Call(Call::Count(session.keyspace())))
 }
 
-pub(super) fn role(_: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn role(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    if session.is_on_discovery_port {
+        return Ok(Action::Call(Call::Discover(Query::Sentinel(
+            SentinelQuery::Role,
+        ))));
+    }
     Ok(Action::Answer(Reply::Array(vec![
         Reply::text("master"),
         Reply::Integer(0),
@@ -46,28 +56,39 @@ pub(super) fn wait(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     }
 }
 
-pub(super) fn info(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn info(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let names = arguments.words.iter();
     let names = names.map(|it| it.to_ascii_lowercase().escape_ascii().to_string());
-    Ok(Action::Info(Sections(names.collect())))
+    Ok(Action::Info(Sections {
+        names: names.collect(),
+        mode: mode_name(session),
+    }))
 }
 
 pub(super) fn time(_: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Time)
 }
 
-/// The requested `INFO` sections, in lowercase. An empty list means the default ones.
+/// The requested sections of `INFO`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Sections(Vec<String>);
+pub(crate) struct Sections {
+    /// The names, in lowercase. An empty list means the default ones.
+    names: Vec<String>,
+    /// The mode of the port that was asked.
+    mode: &'static str,
+}
 
 impl Sections {
     /// Returns whether the section `name` was requested.
     pub(crate) fn includes(&self, name: &str) -> bool {
+        if self.mode == SENTINEL_MODE && name == "keyspace" {
+            return false;
+        }
         let is_default = name != "commandstats";
         let is_all =
             |it: &str| matches!(it, "all" | "everything") || (is_default && it == "default");
-        let mut names = self.0.iter();
-        (is_default && self.0.is_empty())
+        let mut names = self.names.iter();
+        (is_default && self.names.is_empty())
             || names.any(|it| is_all(it) || it.eq_ignore_ascii_case(name))
     }
 }
@@ -133,13 +154,16 @@ impl ServerInfo {
     /// Formats the requested sections, except for the keyspace section, which requires counting the
     /// keys.
     pub(crate) fn text(&self, wanted: &Sections) -> String {
-        let text = self.sections().into_iter().filter_map(|(name, lines)| {
-            let lines = lines
-                .into_iter()
-                .map(|(name, value)| format!("{name}:{value}\r\n"));
-            let text = || format!("# {name}\r\n{}", lines.collect::<String>());
-            wanted.includes(name).then(text)
-        });
+        let text = self
+            .sections(wanted.mode)
+            .into_iter()
+            .filter_map(|(name, lines)| {
+                let lines = lines
+                    .into_iter()
+                    .map(|(name, value)| format!("{name}:{value}\r\n"));
+                let text = || format!("# {name}\r\n{}", lines.collect::<String>());
+                wanted.includes(name).then(text)
+            });
         let commands = wanted
             .includes("commandstats")
             .then(|| self.command_stats());
@@ -188,7 +212,7 @@ impl ServerInfo {
         ]
     }
 
-    fn sections(&self) -> [(&'static str, Vec<(&'static str, String)>); 7] {
+    fn sections(&self, mode: &str) -> [(&'static str, Vec<(&'static str, String)>); 7] {
         let fixed = |lines: &[(&'static str, &str)]| {
             let lines = lines.iter();
             lines
@@ -201,7 +225,7 @@ impl ServerInfo {
                 "Server",
                 vec![
                     ("redis_version", REDIS_VERSION.to_owned()),
-                    ("redis_mode", mode_name(self.is_cluster_mode).to_owned()),
+                    ("redis_mode", mode.to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
                     ("tinykv_version", program::version().to_owned()),
                     ("tinykv_cluster", self.cluster.to_string()),

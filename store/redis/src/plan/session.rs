@@ -28,6 +28,8 @@ pub(crate) struct Session {
     /// Whether the user has all grants, as of the latest `CLIENT` or `MONITOR` command.
     pub(crate) is_administrator: bool,
     pub(crate) is_monitor: bool,
+    /// Whether the client has connected to the [discovery port](crate::discovery).
+    pub(crate) is_on_discovery_port: bool,
     /// The bound from `CLIENT MAX-STALENESS`; zero for linearizable reads.
     pub(crate) staleness_max: Duration,
     pub(crate) tracking: Option<Box<TrackingOptions>>,

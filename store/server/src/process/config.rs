@@ -61,6 +61,13 @@ pub struct Settings {
     #[arg(long, value_name = "HOST:PORT", value_parser = advertised_address)]
     pub resp_advertise_addr: Option<Address>,
 
+    /// Second port at the address of --resp-addr, usually 26380, that only directs clients to a store
+    /// [default: none]
+    ///
+    /// Sentinel clients for .NET and cluster-mode clients for PHP need it.
+    #[arg(long, value_name = "PORT")]
+    pub resp_discovery_port: Option<u16>,
+
     /// Names under which Sentinel clients ask for their master, separated by commas
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "mymaster", value_parser = sentinel_name)]
     pub resp_sentinel_names: Vec<String>,
@@ -201,6 +208,11 @@ impl Settings {
                     "{flag} {address} cannot be reached by others: name an address of this host"
                 )));
             }
+        }
+        if self.resp_discovery_port.is_some() && self.resp_addr.is_none() {
+            return Err(Failure::configuration(
+                "--resp-discovery-port needs --resp-addr",
+            ));
         }
         if (1..SPLIT_SIZE_MIN).contains(&self.region_split_size.0) {
             return Err(Failure::configuration(format!(
@@ -437,6 +449,7 @@ mod tests {
         for (argument, words) in [
             ("--addr=nowhere", "--addr"),
             ("--resp-addr=6380", "--resp-addr"),
+            ("--resp-discovery-port=26380", "needs --resp-addr"),
             ("--resp-advertise-addr=0.0.0.0:1", "cannot be reached"),
             ("--resp-sentinel-names=a b", "without spaces"),
             ("--region-split-size=96MB", "such as 96MiB"),

@@ -63,6 +63,7 @@ pub(super) fn report_to_proto(report: &Report) -> ProbeResponse {
     let ready = report.ready.iter().map(|(store, endpoint)| RedisPort {
         store_id: store.0,
         address: endpoint.to_string(),
+        discovery_port: endpoint.discovery_port.map_or(0, u32::from),
     });
     ProbeResponse {
         epoch: report.choice.map_or(0, |it| it.epoch),
@@ -72,7 +73,13 @@ pub(super) fn report_to_proto(report: &Report) -> ProbeResponse {
 }
 
 fn report_from_proto(response: &ProbeResponse) -> Report {
-    let entry = |it: &RedisPort| Some((StoreId(it.store_id), Endpoint::parse(&it.address)?));
+    let entry = |it: &RedisPort| {
+        let endpoint = Endpoint {
+            discovery_port: u16::try_from(it.discovery_port).ok().filter(|it| *it > 0),
+            ..Endpoint::parse(&it.address)?
+        };
+        Some((StoreId(it.store_id), endpoint))
+    };
     Report {
         choice: (response.epoch > 0).then_some(Choice {
             epoch: response.epoch,

@@ -16,7 +16,7 @@ use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
-use tinykv_redis::discovery::{Discovery, DiscoveryOptions};
+use tinykv_redis::discovery::{Discovery, DiscoveryOptions, Endpoint};
 use tinykv_redis::{Clock, ClusterSettings, Listener, RespServer, ServerParts, pubsub};
 use tinykv_types::time::Times;
 
@@ -56,7 +56,7 @@ impl RespHost<'_> {
         registry: &mut Registry,
         (tasks, stop): (&Tasks, &Stop),
     ) -> (Arc<RespServer>, BusServer<BusService>) {
-        let parts = self.parts(listener.address());
+        let parts = self.parts(&listener);
         let discovery = Arc::clone(&parts.discovery);
         let bus = bus::start(&parts.hub, discovery, self.stores, registry, (tasks, stop));
         let server = Arc::new(RespServer::new(&listener, parts));
@@ -67,17 +67,20 @@ impl RespHost<'_> {
         (server, bus)
     }
 
-    fn discovery(&self, bound: SocketAddr) -> Arc<Discovery> {
+    fn discovery(&self, listener: &Listener) -> Arc<Discovery> {
         let options = DiscoveryOptions {
             store: pubsub::StoreId(self.node.identity().member_id),
-            endpoint: self.settings.resp_endpoint(bound),
+            endpoint: Endpoint {
+                discovery_port: listener.discovery_port(),
+                ..self.settings.resp_endpoint(listener.address())
+            },
             names: self.settings.resp_sentinel_names.clone(),
         };
         let probes = self.probes.clone();
         Discovery::new(options, Box::new(move || probes.readiness().healthy))
     }
 
-    fn parts(&self, bound: SocketAddr) -> ServerParts {
+    fn parts(&self, listener: &Listener) -> ServerParts {
         let (settings, identity, (shares, memory)) =
             (self.settings, self.node.identity(), self.memory);
         let (env, clock) = (Arc::clone(self.env), Arc::clone(&self.context.clock));
@@ -95,7 +98,7 @@ impl RespHost<'_> {
         ServerParts {
             client: self.client(),
             hub: pubsub::Hub::new(origin, bytes_max),
-            discovery: self.discovery(bound),
+            discovery: self.discovery(listener),
             is_cluster_mode: settings.resp_cluster == Switch::On,
             local: Arc::new(OwnReplicas::new(self.services)),
             clock: Clock::new(times),
