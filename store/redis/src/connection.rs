@@ -15,6 +15,7 @@ mod overdraft;
 mod pipeline;
 mod read_ahead;
 mod read_order;
+mod redirects;
 mod reply_sizes;
 mod signals;
 mod subscriptions;
@@ -48,6 +49,7 @@ use crate::execute::jobs::ConnectionState;
 use crate::limits::{
     COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX,
     DRAIN_TIME_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX, READ_AHEAD_BYTES_MAX,
+    REDIRECT_PERIOD,
 };
 use crate::plan::{Call, Session};
 use crate::protocol::parser::RequestParser;
@@ -121,7 +123,10 @@ async fn exchange<'a>(
     let stream = &mut accepted.stream;
     let mut patience = pin!(sleep(AUTH_TIMEOUT));
     let (mut verdict, mut greeting) = (None, None);
-    let mut stopped = pin!(drain(connection.executor, connection.link, &stop));
+    let signal = connection.executor.discovery.drain_signal();
+    let redirects = connection.executor.shared.is_cluster_mode;
+    connection.is_redirecting = redirects && signal.is_requested();
+    let mut stopped = pin!(drain(&signal, connection.link, GRACE_PERIOD, &stop));
     let mut stopping = false;
     loop {
         connection.parse_buffered();
@@ -162,9 +167,12 @@ async fn exchange<'a>(
             }
             Some(finished) = calls.next() => connection.end(finished),
             () = &mut stopped, if !stopping => {
-                stopping = true;
-                connection.reading = false;
-                connection.link.closing.request();
+                if redirects && !connection.is_redirecting {
+                    connection.is_redirecting = true;
+                    stopped.set(drain(&signal, connection.link, REDIRECT_PERIOD, &stop));
+                } else {
+                    (stopping, connection.reading) = (true, false);
+                }
             }
             Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
         }
@@ -179,12 +187,12 @@ async fn exchange<'a>(
     close(stream, bytes_max, time_max).await;
 }
 
-/// Waits until the connection must stop reading. Its blocking commands end a [`GRACE_PERIOD`] earlier.
-async fn drain(executor: &Executor, link: &ConnectionState, stop: &Stop) {
-    executor.discovery.drain_signal().requested().await;
+/// Waits for the signal, ends the connection's blocking commands, and waits for a further period.
+async fn drain(signal: &Stop, link: &ConnectionState, period: Duration, stop: &Stop) {
+    signal.requested().await;
     link.closing.request();
     // A store that is only unready does not stop.
-    let _ = timeout(GRACE_PERIOD, stop.requested()).await;
+    let _ = timeout(period, stop.requested()).await;
 }
 
 /// Shuts down the write side and drains the client's remaining input. Closing a socket with unread
@@ -240,6 +248,8 @@ struct Connection<'a> {
     protocol: Protocol,
     /// Whether the connection still accepts commands.
     reading: bool,
+    /// Whether the connection is in its [`REDIRECT_PERIOD`].
+    is_redirecting: bool,
     /// Number of reads answered at once that are not yet charged to the task's budget.
     reads_at_once: usize,
     /// The number of bytes charged to this connection in the server's total.
@@ -292,6 +302,7 @@ impl<'a> Connection<'a> {
             out: BytesMut::new(),
             protocol: Protocol::default(),
             reading: true,
+            is_redirecting: false,
             reads_at_once: 0,
             charged_bytes: 0,
             waits_since: None,

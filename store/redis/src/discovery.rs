@@ -32,7 +32,7 @@ use election::Election;
 pub use election::{Choice, Endpoint, Report};
 pub use probes::Prober;
 pub(crate) use sentinel::{SentinelQuery, is_event_channel};
-pub(crate) use slots::{SlotsQuery, key_slot};
+pub(crate) use slots::{SPARE_SLOTS, SlotsQuery, key_slot};
 
 /// Maximum time that a client's query waits for a primary.
 const PRIMARY_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -102,6 +102,24 @@ impl Discovery {
             Query::Sentinel(query) => query.answer(&self.names, topology.as_ref()),
             Query::Slots(query) => query.answer(topology.as_ref()),
         }
+    }
+
+    /// Returns whether this store names itself.
+    pub(crate) fn is_primary(&self) -> bool {
+        self.election
+            .borrow()
+            .topology()
+            .is_some_and(|it| it.choice.store == it.own)
+    }
+
+    /// Returns the `MOVED` error that sends a slot to the primary, if there is one.
+    pub(crate) fn redirection(&self, slot: u16) -> Option<Reply> {
+        self.activate();
+        let topology = self.election.borrow().topology()?;
+        Some(Reply::coded_error(format!(
+            "MOVED {slot} {}",
+            topology.primary()
+        )))
     }
 
     /// Waits until no store names this one, which must no longer be ready.

@@ -68,3 +68,6 @@ pub(super) const COUNT_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum age of the cached key count.
 pub(super) const COUNT_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// Time after the grace period for which a store in cluster mode answers `MOVED`, before it closes the connection.
+pub(super) const REDIRECT_PERIOD: Duration = Duration::from_secs(1);

@@ -42,6 +42,7 @@ use crate::pubsub::Kind;
 pub(super) use acl::AclQuery;
 pub(super) use call::{Access, Call, Page, TimeUnit, ValueProperty};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
+pub(super) use commands::first_key;
 pub(super) use direct::{byte_range, command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, words_memory_bytes};
 pub(super) use server::{CommandStats, Sections, ServerInfo};

@@ -22,7 +22,9 @@ use tokio::time::{Instant, sleep};
 use crate::clients::Endpoints;
 use crate::connection::{self, MemoryBudget};
 use crate::execute::{Executor, ServerParts};
-use crate::limits::{CONNECTIONS_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, VERSION_WAIT_MAX};
+use crate::limits::{
+    CONNECTIONS_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, REDIRECT_PERIOD, VERSION_WAIT_MAX,
+};
 use crate::notifications::Notifier;
 
 /// The TCP keepalive time for idle client connections.
@@ -166,6 +168,9 @@ impl RespServer {
         self.executor.discovery.drain_signal().request();
         if self.executor.metrics.has_connections() {
             sleep(GRACE_PERIOD).await;
+            if self.executor.shared.is_cluster_mode {
+                sleep(REDIRECT_PERIOD).await;
+            }
         }
     }
 

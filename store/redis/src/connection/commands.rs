@@ -147,6 +147,10 @@ impl Connection<'_> {
             self.session.abort_transaction();
             return self.refuse(plan::name(words), denial);
         }
+        if let Some(reply) = self.redirect(words) {
+            self.session.abort_transaction();
+            return self.pipeline.push_answer(reply, None);
+        }
         if self.session.backlog.is_some()
             && self.session.bytes() > CONNECTION_BYTES_MAX
             && self

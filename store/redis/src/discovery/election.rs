@@ -53,6 +53,8 @@ pub(super) struct Topology {
     pub(super) choice: Choice,
     /// The available stores, which include the chosen one.
     pub(super) stores: BTreeMap<StoreId, Endpoint>,
+    /// The other stores of the cluster that were available earlier.
+    pub(super) absent: BTreeMap<StoreId, Endpoint>,
 }
 
 /// One store's state of the election.
@@ -64,6 +66,8 @@ pub(super) struct Election {
     is_ready: bool,
     /// The result of the latest probe of each other store.
     peers: BTreeMap<StoreId, Probe>,
+    /// The last address that each of them has reported.
+    endpoints: BTreeMap<StoreId, Endpoint>,
     /// Whether all stores of the first list have been probed. An earlier choice could miss the current one.
     has_probed_all: bool,
     /// Never decreases.
@@ -86,6 +90,7 @@ impl Election {
             endpoint,
             is_ready: false,
             peers: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
             has_probed_all: false,
             choice: None,
             majority_at: Duration::ZERO,
@@ -97,12 +102,16 @@ impl Election {
         let mut known = std::mem::take(&mut self.peers);
         let probes = others.map(|id| (id, known.remove(&id).unwrap_or(Probe::Pending)));
         self.peers = probes.collect();
+        self.endpoints.retain(|id, _| self.peers.contains_key(id));
     }
 
     /// Records a store's report, or that it has not answered.
     pub(super) fn on_probe(&mut self, store: StoreId, report: Option<Report>) {
         if let Some(probe) = self.peers.get_mut(&store) {
             self.choice = self.choice.max(report.as_ref().and_then(|it| it.choice));
+            if let Some(endpoint) = report.as_ref().and_then(|it| it.ready.get(&store)) {
+                self.endpoints.insert(store, endpoint.clone());
+            }
             *probe = report.map_or(Probe::Failed, Probe::Answered);
         }
     }
@@ -148,11 +157,15 @@ impl Election {
                 stores.entry(*id).or_insert_with(|| endpoint.clone());
             }
         }
+        let mut absent = self.endpoints.clone();
+        absent.insert(self.own, self.endpoint.clone());
+        absent.retain(|id, _| !stores.contains_key(id));
         stores.contains_key(&choice.store).then(|| Topology {
             own: self.own,
             own_endpoint: self.endpoint.clone(),
             choice,
             stores,
+            absent,
         })
     }
 

@@ -1,7 +1,13 @@
 //! The replies of `CLUSTER`.
 //!
 //! The primary has all slots, and the other stores are its replicas. With several shards, clients would
-//! send `SCAN`, `KEYS` and `DBSIZE` to each and see every key several times. No command is redirected.
+//! send `SCAN`, `KEYS` and `DBSIZE` to each and see every key several times.
+//!
+//! phpredis, however, learns of a new master only from another master. It names neither its library nor its
+//! connections, so all such clients also get [`SPARE_SLOTS`], whose masters are discovery ports. Those list no keys,
+//! and redirect all other slots.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use tinykv_types::reply::Reply;
@@ -11,11 +17,16 @@ use crate::pubsub::StoreId;
 
 const SLOTS: u16 = 16_384;
 
+/// The slots that discovery ports serve. Each port serves all of them, so two stores never redirect to each other.
+pub(crate) const SPARE_SLOTS: Range<u16> = SLOTS - 2..SLOTS;
+
 /// A subcommand of `CLUSTER` that describes the stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SlotsQuery {
     Info,
     Slots,
+    /// `SLOTS`, with [`SPARE_SLOTS`] if other stores have discovery ports.
+    SlotsWithSpares,
     Shards,
     Nodes,
     /// The replicas of the node with this id.
@@ -36,8 +47,9 @@ impl SlotsQuery {
         let mut range = vec![Reply::Integer(0), Reply::Integer((SLOTS - 1).into())];
         match self {
             SlotsQuery::Info => Reply::verbatim(info(topology)),
-            SlotsQuery::Slots => {
-                range.extend(nodes.map(|(id, at)| slots_node(id, at)));
+            SlotsQuery::SlotsWithSpares if let Some(ranges) = with_spares(topology) => ranges,
+            SlotsQuery::Slots | SlotsQuery::SlotsWithSpares => {
+                range.extend(nodes.map(|(id, at)| slots_node(&node_id(id), at)));
                 Reply::Array(vec![Reply::Array(range)])
             }
             SlotsQuery::Shards => {
@@ -50,7 +62,11 @@ impl SlotsQuery {
             SlotsQuery::Nodes => {
                 // Clients need the line of the store that answers, even if it is not ready.
                 let own = (topology.own, &topology.own_endpoint);
-                let nodes = topology.without(topology.own).chain([own]);
+                // redis-rb takes a node of `with_spares` for a master unless it is listed here.
+                let has_spares = with_spares(topology).is_some();
+                let absent = topology.absent.iter().map(|(id, at)| (*id, at));
+                let absent = absent.filter(|(id, _)| has_spares && *id != topology.own);
+                let nodes = topology.without(topology.own).chain(absent).chain([own]);
                 Reply::verbatim(
                     nodes
                         .map(|(id, at)| line(topology, id, at) + "\n")
@@ -80,6 +96,35 @@ pub(crate) fn key_slot(key: &[u8]) -> u16 {
     }) % SLOTS
 }
 
+/// Returns the ranges of slots, or `None` if only the primary has a discovery port.
+fn with_spares(topology: &Topology) -> Option<Reply> {
+    let primary = topology.choice.store;
+    let bounds = |first: u16, last: u16| {
+        [first, last]
+            .map(|it| Reply::Integer(it.into()))
+            .into_iter()
+    };
+    let masters = topology
+        .without(primary)
+        .filter(|(_, at)| at.discovery_port.is_some());
+    let spares = Vec::from_iter(SPARE_SLOTS.rev().zip(masters));
+    let (first_spare, _) = spares.last()?;
+    // phpredis reloads its slots only if it is redirected to a store that it knows as a replica.
+    let absent = topology.absent.iter().map(|(id, at)| (*id, at));
+    let nodes = std::iter::once((primary, topology.primary()))
+        .chain(topology.without(primary))
+        .chain(absent);
+    let nodes = nodes.map(|(id, at)| slots_node(&node_id(id), at));
+    let mut ranges = vec![Reply::Array(
+        bounds(0, first_spare - 1).chain(nodes).collect(),
+    )];
+    for (slot, (store, at)) in spares.into_iter().rev() {
+        let master = slots_node(&node_id(store).replacen('0', "d", 1), &at.for_discovery());
+        ranges.push(Reply::Array(bounds(slot, slot).chain([master]).collect()));
+    }
+    Some(Reply::Array(ranges))
+}
+
 fn info(topology: &Topology) -> String {
     let (nodes, epoch) = (topology.stores.len(), topology.choice.epoch);
     format!(
@@ -89,11 +134,11 @@ fn info(topology: &Topology) -> String {
     )
 }
 
-fn slots_node(store: StoreId, at: &Endpoint) -> Reply {
+fn slots_node(id: &str, at: &Endpoint) -> Reply {
     Reply::Array(vec![
         Reply::text(&at.host),
         Reply::Integer(at.port.into()),
-        Reply::text(node_id(store)),
+        Reply::text(id),
         Reply::Map(Vec::new()),
     ])
 }

@@ -94,6 +94,12 @@ fn filter_names(
     Ok(chosen.map(|spec| spec.name).collect())
 }
 
+/// Returns the first key of a complete command, if it has any.
+pub(crate) fn first_key(words: &[Bytes]) -> Option<&Bytes> {
+    let (_, keys) = keys_of(super::find(&words[0]), words).ok()?;
+    words.get(keys[0])
+}
+
 /// Returns the specification and the indexes of the keys of a complete command.
 fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec<usize>), Reply> {
     let spec = spec.ok_or_else(|| Reply::error("Invalid command specified"))?;

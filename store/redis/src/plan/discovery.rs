@@ -45,6 +45,9 @@ pub(super) fn cluster(arguments: &Arguments<'_>, session: &mut Session) -> Plan 
     require_cluster_mode(session)?;
     let query = match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("info", []) => SlotsQuery::Info,
+        ("slots", []) if session.name.is_empty() && session.library[0].is_empty() => {
+            SlotsQuery::SlotsWithSpares
+        }
         ("slots", []) => SlotsQuery::Slots,
         ("shards", []) => SlotsQuery::Shards,
         ("nodes", []) => SlotsQuery::Nodes,

@@ -35,6 +35,7 @@ pub(super) fn dbsize(_: &Arguments<'_>, session: &mut Session) -> Plan {
 }
 
 pub(super) fn role(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    session.has_asked_role = true;
     if session.is_on_discovery_port {
         return Ok(Action::Call(Call::Discover(Query::Sentinel(
             SentinelQuery::Role,

@@ -28,6 +28,8 @@ pub(crate) struct Session {
     /// Whether the user has all grants, as of the latest `CLIENT` or `MONITOR` command.
     pub(crate) is_administrator: bool,
     pub(crate) is_monitor: bool,
+    /// Whether the client has sent `ROLE`, as Sentinel clients do.
+    pub(crate) has_asked_role: bool,
     /// Whether the client has connected to the [discovery port](crate::discovery).
     pub(crate) is_on_discovery_port: bool,
     /// The bound from `CLIENT MAX-STALENESS`; zero for linearizable reads.
