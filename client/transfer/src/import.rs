@@ -66,7 +66,7 @@ Tables: TSV and CSV; the first row may name the columns [default: key, value].
 JSON: {\"key\":\"a\",\"value\":\"b\"} on lines or in an array, with key_base64 and value_base64 for \
 binary data; also the output of `etcdctl get -w json`.
 An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
-RDB: the snapshots of Redis up to 7.4 and of Valkey.
+RDB: the snapshots of Redis and Valkey.
 Files compressed with gzip or zstd are decompressed.
 redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the keys of a running Redis; rediss:// uses TLS.
 

@@ -1,7 +1,8 @@
 //! Redis's RDB format, as [snapshot files](mod@file) and as [payloads](payload) of `DUMP` and `RESTORE`.
 //!
-//! The readers accept the versions up to 12, which Redis 7.4 writes, and Valkey's version 80. They turn every
-//! encoding into [portable elements](crate::portable::Element), whose times are Unix times.
+//! The readers know the records up to Redis 8.8 and Valkey 9.1. A release gives a changed encoding a new tag, so
+//! they also read later versions, up to the first unknown record. They turn every encoding into
+//! [portable elements](crate::portable::Element), whose times are Unix times.
 //!
 //! No length in the input is trusted. A buffer grows only with the bytes that arrive, or by the bounded ratio of
 //! the compression, and a string that TinyKV cannot store is skipped.
@@ -15,11 +16,14 @@ mod packed;
 mod stream;
 mod value;
 
-/// The newest version of Redis's format that is read.
-const REDIS_VERSION_MAX: u16 = 12;
+/// The version of Redis 7.4, which added the expiry of fields.
+const REDIS_7_4_VERSION: u16 = 12;
 
-/// The version of Valkey 9. Earlier releases write Redis's version 11.
+/// The version of Valkey 9. Earlier releases write Redis's version 11; lower numbers are left to Redis.
 const VALKEY_VERSION: u16 = 80;
+
+/// Higher versions may belong to another server, whose tags mean something else.
+const VERSION_MAX: u16 = 89;
 
 /// The reason that reading has ended early.
 #[derive(Debug, thiserror::Error)]
@@ -31,11 +35,16 @@ pub enum Error {
     #[error("it is damaged: the checksum does not match")]
     Checksum,
     /// The format's version is unknown.
-    #[error("it has RDB version {0}; TinyKV reads up to 12 (Redis 7.4), and 80 (Valkey 9)")]
+    #[error(
+        "it has RDB version {0}; TinyKV reads those of Redis (up to 79) and of Valkey (80 to 89)"
+    )]
     Version(u16),
     /// A record has an unknown type, so its end cannot be found.
-    #[error("it is damaged, or has the unsupported record type {0}")]
-    UnknownType(u8),
+    #[error("it is damaged, or has the unsupported record type {tag}{}", describe_tag(*.tag))]
+    UnknownType {
+        /// The first byte of the record.
+        tag: u8,
+    },
     /// The input breaks a rule of the format.
     #[error("it is damaged: {0}")]
     Malformed(&'static str),
@@ -74,6 +83,12 @@ mod tag {
     pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
     pub(super) const EXPIRING_HASH: u8 = 24;
     pub(super) const EXPIRING_HASH_LISTPACK: u8 = 25;
+    pub(super) const STREAM_4: u8 = 26;
+    pub(super) const STREAM_5: u8 = 27;
+    pub(super) const ARRAY: u8 = 28;
+    /// Tags up to this one begin a key.
+    pub(super) const VALUE_MAX: u8 = 63;
+    pub(super) const KEY_METADATA: u8 = 243;
     pub(super) const SLOT_SIZES: u8 = 244;
     pub(super) const LIBRARY: u8 = 245;
     pub(super) const MODULE_DATA: u8 = 247;
@@ -89,8 +104,19 @@ mod tag {
 
 fn check_version(version: u16) -> Result<u16, Error> {
     match version {
-        1..=REDIS_VERSION_MAX | VALKEY_VERSION => Ok(version),
+        1..=VERSION_MAX => Ok(version),
         _ => Err(Error::Version(version)),
+    }
+}
+
+/// Names the features of later releases of Redis whose records are not read.
+fn describe_tag(tag: u8) -> &'static str {
+    match tag {
+        29..=32 | 242 => " (hash templates)",
+        33 => " (compressed bitmaps)",
+        34 | 35 => " (sets with expiring members)",
+        241 => " (keys exempt from eviction)",
+        _ => "",
     }
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tempfile::SpooledTempFile;
 use tinykv_console::failure::Failure;
 use tinykv_keys::Database;
+use tinykv_records::text::escaped;
 use tinykv_records::{Outcome, Problem, Record, UtcTime};
 use tinykv_types::portable::{Chunk, Element, Validator};
 use tinykv_types::rdb::file::{self, Ending, Event};
@@ -33,6 +34,10 @@ const WARNINGS_MAX: usize = 20;
 
 /// The length of the random mark that follows a snapshot in diskless replication, and in `redis-cli --rdb -`.
 pub(crate) const MARK_BYTES: usize = 40;
+
+/// The warning about idempotent producers.
+pub(crate) const NO_PRODUCER_IDS: &str =
+    "TinyKV lacks XADD's options IDMP and IDMPAUTO, so the ids of producers are not imported";
 
 const AOF_ADVICE: &str =
     "start redis-server with the append-only file, and import from that server";
@@ -130,7 +135,14 @@ impl<'a> Assembler<'a> {
         let problem = match self.failure {
             Some(Failure::Quiet) => None,
             Some(failure) => Some(failure.to_string()),
-            None => read.err(),
+            None => read.err().map(|problem| match &self.current {
+                Some(OpenKey { key, .. }) => format!(
+                    "{problem}\nthe key was `{:.200}` of database {}",
+                    escaped(&key.name),
+                    key.database
+                ),
+                None => problem,
+            }),
         };
         if let Some(problem) = problem {
             let _ends_anyway = (self.output.each)(Err(Problem::at(0, None, problem)), false);
@@ -145,7 +157,10 @@ impl<'a> Assembler<'a> {
         match (event, &mut self.current) {
             (Event::Key(key), _) => self.begin(key),
             (Event::Element(element), Some(open)) => open.add(element, &mut self.output)?,
-            (Event::End(ending), Some(open)) => open.end(ending, &mut self.output)?,
+            (Event::End(ending), Some(open)) => {
+                open.end(ending, &mut self.output)?;
+                self.current = None;
+            }
             (Event::Library(text), _) => {
                 self.library_bytes += size_of::<Bytes>() + text.len();
                 if self.library_bytes > LIBRARY_BYTES_MAX {
@@ -158,6 +173,7 @@ impl<'a> Assembler<'a> {
             (Event::ModuleData(name), _) => self.warn(format!(
                 "TinyKV has no modules, so the data of {name} is not imported"
             )),
+            (Event::ProducerIds, _) => self.warn(NO_PRODUCER_IDS.to_owned()),
             (Event::Property(name, value), _) if name == "aof-base" && value == "1" => {
                 self.warn(format!(
                     "this base of an AOF lacks the later writes; {AOF_ADVICE}"

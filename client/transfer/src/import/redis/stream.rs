@@ -55,6 +55,7 @@ fn read_pending(
     pass: PageSink<'_>,
 ) -> Result<(), Failure> {
     let (mut next, count) = (Some(EntryId::default()), PAGE_ELEMENTS.to_string());
+    let mut has_released = false;
     while let Some(start) = next.take().map(|id| id.to_string()) {
         let page = connection.call(&[
             b"XPENDING",
@@ -69,11 +70,24 @@ fn read_pending(
             let [id, consumer, idle, deliveries] = pending.tuple()?;
             let id = parse_entry_id(id)?;
             next = id.successor();
+            let (consumer, is_released) = (consumer.bytes()?, idle == Reply::String("-1".into()));
+            // After `XNACK`, an entry has a consumer with the empty name, which Redis does not list.
+            if is_released && !std::mem::replace(&mut has_released, true) {
+                elements.push(Element::Consumer {
+                    group: group.clone(),
+                    name: consumer.clone(),
+                    seen_at: PlacementTime(0),
+                });
+            }
             elements.push(Element::Pending {
                 group: group.clone(),
                 id,
-                consumer: consumer.bytes()?,
-                delivered_at: idle_since(idle)?,
+                consumer,
+                delivered_at: if is_released {
+                    PlacementTime(0)
+                } else {
+                    idle_since(idle)?
+                },
                 deliveries: deliveries.number()?,
             });
         }

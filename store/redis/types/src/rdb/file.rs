@@ -10,8 +10,8 @@ use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 
 use super::input::Input;
-use super::value::{ValueReader, skip_module};
-use super::{Error, check_version, tag};
+use super::value::{ValueReader, skip_module, skip_module_values};
+use super::{Error, VALKEY_VERSION, check_version, tag};
 use crate::portable::Element;
 
 /// The length of the signature with the version.
@@ -29,6 +29,8 @@ pub enum Event {
     Library(Bytes),
     /// The name of a module's type, whose data outside of keys was skipped.
     ModuleData(String),
+    /// The ids of idempotent producers were skipped in at least one stream.
+    ProducerIds,
     /// Begins a key. Its elements follow, if it has any, and then `End`.
     Key(Key),
     /// An element, which has not been [validated](crate::portable::Validator). A stream's counters come after
@@ -101,7 +103,14 @@ pub fn read(
             tag::PROPERTY => emit(Event::Property(input.string()?, input.string()?))?,
             tag::LIBRARY => emit(Event::Library(input.library()?))?,
             tag::MODULE_DATA => emit(Event::ModuleData(skip_module(input)?))?,
-            tag @ ..=tag::EXPIRING_HASH_LISTPACK => {
+            tag::KEY_METADATA if version < VALKEY_VERSION => {
+                for _ in 0..input.number()? {
+                    let _class = input.array::<4>()?;
+                    skip_module_values(input)?;
+                }
+                emit(Event::ModuleData("key metadata".to_owned()))?;
+            }
+            tag @ ..=tag::VALUE_MAX => {
                 emit(Event::Key(Key {
                     database,
                     name: input.string()?,
@@ -111,8 +120,11 @@ pub fn read(
                 let ending = ValueReader { input, each }.read(tag, version)?;
                 emit(Event::End(ending))?;
             }
-            other => return Err(Error::UnknownType(other)),
+            tag => return Err(Error::UnknownType { tag }),
         }
+    }
+    if input.has_producer_ids {
+        emit(Event::ProducerIds)?;
     }
     // A server with `rdbchecksum no` writes 0.
     let valid = [input.checksum, 0];

@@ -28,6 +28,8 @@ pub(super) struct Input<'a> {
     pub(super) checksum: u64,
     /// Whether a part of the current record was left out because of its size.
     pub(super) has_skipped: bool,
+    /// Whether a stream had the ids by which Redis recognizes repeated `XADD` commands.
+    pub(super) has_producer_ids: bool,
 }
 
 impl<'a> Input<'a> {
@@ -40,6 +42,7 @@ impl<'a> Input<'a> {
             charge,
             checksum: 0,
             has_skipped: false,
+            has_producer_ids: false,
         }
     }
 

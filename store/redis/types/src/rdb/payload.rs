@@ -103,7 +103,7 @@ pub fn decode_libraries(
     let (mut body, mut texts) = (open(payload)?.0, Vec::new());
     while let Some(&tag) = body.split_off_first() {
         if tag != tag::LIBRARY {
-            return Err(Error::UnknownType(tag));
+            return Err(Error::UnknownType { tag });
         }
         let mut input = Input::new(&mut body, charge);
         input.charge(size_of::<Bytes>())?;

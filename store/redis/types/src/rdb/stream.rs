@@ -1,16 +1,22 @@
-//! Reads a stream. The brackets hold what the second and third encodings have added.
+//! Reads a stream. Brackets hold what the encoding with that number has added.
 //!
 //! ```text
-//! stream   = count (base_id node)* length last_id [first_id max_deleted_id entries_added] count group*
+//! stream   = count (base_id node)* length last_id [first_id max_deleted_id entries_added]2 count group*
+//!            [duration size count producer* added duplicates]4
 //! node     = live deleted count field* 0 entry*                                          as a listpack
 //! entry    = flags ms_difference sequence_difference (value* | count (field value)*) parts
-//! group    = name last_id [entries_read] count (id delivered_at deliveries)* count consumer*
-//! consumer = name seen_at [[active_at]] count id*
+//! group    = name last_id [entries_read]2 count (id delivered_at deliveries)* count consumer* [count id*]5
+//! consumer = name seen_at [active_at]3 count id*
+//! producer = name count (message_id id)*
 //! ```
+//!
+//! The ids at the end of a group are the entries that `XNACK` has released. They go to a consumer with the empty
+//! name, as `XPENDING` shows them in Redis. Their time of delivery is 0, so any consumer can claim them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tinykv_command::value::PlacementTime;
 
 use super::packed::{Entries, Packing};
 use super::value::ValueReader;
@@ -55,7 +61,24 @@ impl ValueReader<'_, '_> {
             entries_added: entries_added
                 .ok_or(Error::Malformed("a stream's length is negative"))?,
         })?;
-        (0..self.input.number()?).try_for_each(|_| self.group(tag))
+        (0..self.input.number()?).try_for_each(|_| self.group(tag))?;
+        if tag >= tag::STREAM_4 {
+            self.skip_producers()?;
+        }
+        Ok(())
+    }
+
+    fn skip_producers(&mut self) -> Result<(), Error> {
+        self.input.skip_numbers(2)?;
+        for _ in 0..self.input.number()? {
+            self.input.string()?;
+            for _ in 0..self.input.number()? {
+                self.input.has_producer_ids = true;
+                self.input.string()?;
+                self.id()?;
+            }
+        }
+        self.input.skip_numbers(2)
     }
 
     fn node(&mut self, base: Id, node: &[u8]) -> Result<(), Error> {
@@ -130,28 +153,51 @@ impl ValueReader<'_, '_> {
         }
         for _ in 0..self.input.number()? {
             let (name, seen_at) = (self.input.string()?, self.input.time()?.unwrap_or_default());
-            if tag == tag::STREAM_3 {
+            if tag >= tag::STREAM_3 {
                 let _active_at = self.input.time()?;
             }
-            self.emit(Element::Consumer {
-                group: group.clone(),
-                name: name.clone(),
-                seen_at,
-            })?;
-            for _ in 0..self.input.number()? {
-                let id = self.fixed_id()?;
-                let (delivered_at, deliveries) =
-                    pending.remove(&id).ok_or(Error::Malformed(UNMATCHED))?;
-                self.emit(Element::Pending {
-                    group: group.clone(),
-                    id,
-                    consumer: name.clone(),
-                    delivered_at,
-                    deliveries,
-                })?;
-            }
+            let count = self.input.number()?;
+            self.consumer(&group, (name, seen_at), count, &mut pending)?;
+        }
+        if tag >= tag::STREAM_5
+            && let released @ 1.. = self.input.number()?
+        {
+            self.consumer(
+                &group,
+                (Bytes::new(), PlacementTime(0)),
+                released,
+                &mut pending,
+            )?;
         }
         ensure(pending.is_empty(), UNMATCHED)
+    }
+
+    /// Emits a consumer, and reads the ids of its entries, which it takes from those of the group.
+    fn consumer(
+        &mut self,
+        group: &Bytes,
+        (name, seen_at): (Bytes, PlacementTime),
+        count: u64,
+        pending: &mut BTreeMap<EntryId, (PlacementTime, u64)>,
+    ) -> Result<(), Error> {
+        self.emit(Element::Consumer {
+            group: group.clone(),
+            name: name.clone(),
+            seen_at,
+        })?;
+        for _ in 0..count {
+            let id = self.fixed_id()?;
+            let (delivered_at, deliveries) =
+                pending.remove(&id).ok_or(Error::Malformed(UNMATCHED))?;
+            self.emit(Element::Pending {
+                group: group.clone(),
+                id,
+                consumer: name.clone(),
+                delivered_at,
+                deliveries,
+            })?;
+        }
+        Ok(())
     }
 
     /// Reads a signed counter. Returns `None` if it is negative.

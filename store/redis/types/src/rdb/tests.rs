@@ -14,12 +14,13 @@ use crate::collections::stream::Id;
 use crate::portable::{Element, EntryId};
 use crate::random::Random;
 
-const SAMPLES: [&[u8]; 5] = [
+const SAMPLES: [&[u8]; 6] = [
     include_bytes!("samples/redis-6.2.rdb"),
     include_bytes!("samples/redis-7.0.rdb"),
     include_bytes!("samples/redis-7.2.rdb"),
     include_bytes!("samples/redis-7.4.rdb"),
     include_bytes!("samples/valkey-9.1.rdb"),
+    include_bytes!("samples/redis-8.8.rdb"),
 ];
 
 fn events(mut bytes: &[u8]) -> Result<Vec<Event>, Error> {
@@ -187,6 +188,7 @@ fn payloads_keep_their_values() {
         Dialect::Redis74,
         Dialect::Valkey9,
         Dialect::Redis74,
+        Dialect::Redis74,
     ];
     for (sample, dialect) in SAMPLES.into_iter().zip(dialects) {
         for value in values(sample).into_values() {
@@ -218,23 +220,47 @@ fn a_stream_keeps_entries_of_every_length_and_id() {
 }
 
 #[test]
-fn cut_and_newer_input_is_refused() {
+fn cut_and_foreign_input_is_refused() {
     for len in 0..SAMPLES[3].len() {
         assert!(
             matches!(events(&SAMPLES[3][..len]), Err(Error::Truncated)),
             "{len}"
         );
     }
-    assert!(matches!(events(b"REDIS0013"), Err(Error::Version(13))));
-    assert!(matches!(events(b"VALKEY081"), Err(Error::Version(81))));
+    assert!(matches!(events(b"REDIS0099"), Err(Error::Version(99))));
+    assert!(matches!(events(b"VALKEY090"), Err(Error::Version(90))));
     assert!(matches!(
-        decode(&payload::seal(vec![0, 0], 13)),
-        Err(Error::Version(13))
+        decode(&payload::seal(vec![0, 0], 99)),
+        Err(Error::Version(99))
     ));
     assert!(matches!(
         decode(&payload::encode_string(b"a")[2..]),
         Err(Error::Checksum)
     ));
+}
+
+#[test]
+fn later_versions_are_read_up_to_an_unknown_record() {
+    let file = |header: &[u8], record: &[u8]| {
+        events(&[header, record, b"\0\x01k\x01v\xff\0\0\0\0\0\0\0\0"].concat())
+    };
+    for header in [b"REDIS0017", b"VALKEY081"] {
+        assert_eq!(file(header, b"").expect("valid").len(), 2);
+    }
+    let metadata = b"\xf3\x01name\x02\x07\0";
+    assert!(matches!(
+        file(b"REDIS0013", metadata).expect("valid")[..],
+        [Event::ModuleData(_), _, _]
+    ));
+    // Valkey has its own meanings for these tags.
+    for record in [&metadata[..], b"\x1c\x01k\0\0"] {
+        assert!(matches!(
+            file(b"VALKEY081", record),
+            Err(Error::UnknownType { .. })
+        ));
+    }
+    let error = file(b"REDIS0015", b"\xf2").expect_err("unknown");
+    assert!(error.to_string().ends_with("type 242 (hash templates)"));
 }
 
 #[test]
@@ -244,7 +270,7 @@ fn a_claimed_length_takes_no_memory() {
         b"\x80\xff\0\0\0",
         b"\x81\xff\xff\xff\xff\xff\xff\xff\xff",
     ] {
-        for tag in 0..=tag::EXPIRING_HASH_LISTPACK {
+        for tag in 0..=tag::ARRAY {
             for compressed in [&b""[..], b"\xc3\x01"] {
                 let body = [&[tag], compressed, claim, b"\x01"].concat();
                 let error = decode(&payload::seal(body, 12)).expect_err("too short");

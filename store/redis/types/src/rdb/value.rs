@@ -28,6 +28,12 @@ impl ValueReader<'_, '_> {
                     "the module type {name} is not supported"
                 )));
             }
+            tag::ARRAY if version < VALKEY_VERSION => {
+                skip_array(self.input)?;
+                return Ok(Ending::Unsupported(
+                    "the type array is not supported".to_owned(),
+                ));
+            }
             _ => {
                 self.collection(tag, version)?;
                 Ending::Collection
@@ -50,7 +56,7 @@ impl ValueReader<'_, '_> {
     }
 
     fn collection(&mut self, tag: u8, version: u16) -> Result<(), Error> {
-        let is_valkey = version == VALKEY_VERSION;
+        let is_valkey = version >= VALKEY_VERSION;
         match tag {
             tag::LIST => self.plain(&|input| input.string().map(Element::Item)),
             tag::LIST_ZIPLIST => self.packed(Ziplist, item),
@@ -90,7 +96,8 @@ impl ValueReader<'_, '_> {
                 self.packed(Listpack, expiring_field)
             }
             tag::STREAM_1 | tag::STREAM_2 | tag::STREAM_3 => self.stream(tag),
-            _ => Err(Error::UnknownType(tag)),
+            tag::STREAM_4 | tag::STREAM_5 if !is_valkey => self.stream(tag),
+            _ => Err(Error::UnknownType { tag }),
         }
     }
 
@@ -138,9 +145,14 @@ pub(super) fn skip_module(input: &mut Input<'_>) -> Result<String, Error> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.number()?;
     let letter = |index| char::from(LETTERS[(id >> (58 - 6 * index)) as usize % LETTERS.len()]);
+    skip_module_values(input)?;
+    Ok((0..9u32).map(letter).collect())
+}
+
+pub(super) fn skip_module_values(input: &mut Input<'_>) -> Result<(), Error> {
     loop {
         match input.number()? {
-            0 => return Ok((0..9u32).map(letter).collect()),
+            0 => return Ok(()),
             1 | 2 => input.skip_numbers(1),
             3 => input.array::<4>().map(drop),
             4 => input.array::<8>().map(drop),
@@ -148,6 +160,22 @@ pub(super) fn skip_module(input: &mut Input<'_>) -> Result<String, Error> {
             _ => Err(Error::Malformed("a module's data has an unknown encoding")),
         }?;
     }
+}
+
+/// Skips an array: `count has_cursor [cursor] (index encoding value)*`.
+fn skip_array(input: &mut Input<'_>) -> Result<(), Error> {
+    let (count, has_cursor) = (input.number()?, input.number()? != 0);
+    input.skip_numbers(has_cursor.into())?;
+    (0..count).try_for_each(|_| {
+        input.skip_numbers(1)?;
+        match input.number()? {
+            0 | 3 => input.string().map(drop),
+            1 | 2 => input.array::<8>().map(drop),
+            _ => Err(Error::Malformed(
+                "an array's element has an unknown encoding",
+            )),
+        }
+    })
 }
 
 fn item(entries: &mut Entries<'_>) -> Result<Element, Error> {

@@ -6,7 +6,7 @@ use tinykv_command::value::{CollectionKind, PlacementTime};
 use super::stream::StreamEncoder;
 use super::{LengthForm, REDIS_6_VERSION, put_number, put_string, seal};
 use crate::portable::Element;
-use crate::rdb::{REDIS_VERSION_MAX, VALKEY_VERSION, tag};
+use crate::rdb::{REDIS_7_4_VERSION, VALKEY_VERSION, tag};
 
 /// The server for which a payload is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Encoder {
             out.extend_from_slice(&self.body[start..end]);
             start = end;
         }
-        seal(out, REDIS_VERSION_MAX)
+        seal(out, REDIS_7_4_VERSION)
     }
 
     fn valkey_hash(&self) -> Bytes {

@@ -31,7 +31,7 @@ fn a_bad_payload_is_refused_with_its_cause() {
     for (payload, cause) in [
         (Bytes::new(), "checksum"),
         (whole.slice(..whole.len() - 1), "checksum"),
-        (seal(b"\0\x01v".to_vec(), 13), "RDB version 13"),
+        (seal(b"\0\x01v".to_vec(), 99), "RDB version 99"),
         (sealed(b"\x63\x01v"), "type 99"),
         (sealed(b"\x01\0"), "empty"),
         // A string of 4 GiB, a list of as many items, and a string that claims to expand to that.
