@@ -30,7 +30,7 @@ use tinykv_console::range::Range;
 use tinykv_records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer};
 use tinykv_types::portable::Chunk;
 
-use super::redis::address::Address;
+use super::redis::address::{Address, RedisArgs};
 use raw::Destination;
 use sink::Sink;
 
@@ -78,14 +78,8 @@ pub struct Export {
     /// Read the data directory of a stopped store instead of the cluster
     #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
     data_dir: Option<PathBuf>,
-    /// Password of the Redis server, if its URL has none
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "REDISCLI_AUTH",
-        hide_env_values = true
-    )]
-    redis_password: Option<String>,
+    #[command(flatten)]
+    redis: RedisArgs,
 }
 
 /// The summary of an export.
@@ -148,7 +142,7 @@ impl Export {
 
     /// Returns the server and the range, if the file or the start key is a URL of Redis.
     fn redis_destination(&self, global: &Global) -> Result<Option<(Address, Scan)>, Failure> {
-        let parse = |text: &str| Address::parse(text, self.redis_password.as_deref());
+        let parse = |text: &str| Address::parse(text, &self.redis);
         if let Some(file) = &self.file {
             let (lower, upper) = self.range.bounds(global)?;
             return Ok(parse(&file.to_string_lossy())?.map(|it| {

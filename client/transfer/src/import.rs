@@ -46,6 +46,7 @@ use tokio::sync::mpsc;
 
 use super::collections::Client;
 use super::libraries;
+use super::redis::address::RedisArgs;
 use check::CheckReport;
 use follow::Follow;
 use format_flags::FormatArgs;
@@ -101,14 +102,8 @@ pub struct Import {
     /// are only counted, and their line numbers printed
     #[arg(long)]
     resend: bool,
-    /// Password of the Redis server, if its URL has none
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        env = "REDISCLI_AUTH",
-        hide_env_values = true
-    )]
-    redis_password: Option<String>,
+    #[command(flatten)]
+    redis: RedisArgs,
     #[command(flatten)]
     kind: KeyKind,
     #[command(flatten)]
@@ -122,7 +117,7 @@ impl Import {
     }
 
     async fn execute(self, global: &Global) -> Result<(), Failure> {
-        let source = Input::open(self.file.as_deref(), self.redis_password.as_deref())?;
+        let source = Input::open(self.file.as_deref(), &self.redis)?;
         if self.follow {
             let Input::Redis(address) = &source else {
                 return Err(Failure::Refused(

@@ -3,3 +3,5 @@
 pub(super) mod address;
 pub(super) mod connection;
 pub(super) mod report;
+mod socket;
+mod tls;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use super::read::{self, ReaderEvent, ReaderOptions};
 use super::redis::Server;
 use super::source::Source;
-use crate::redis::address::Address;
+use crate::redis::address::{Address, RedisArgs};
 
 const NO_SKIP: &str = "--skip needs a file, because Redis returns its keys in no fixed order";
 
@@ -24,13 +24,10 @@ pub(super) enum Input {
 }
 
 impl Input {
-    pub(super) fn open(
-        path: Option<&Path>,
-        redis_password: Option<&str>,
-    ) -> Result<Input, Failure> {
+    pub(super) fn open(path: Option<&Path>, redis: &RedisArgs) -> Result<Input, Failure> {
         let path = path.filter(|path| path.as_os_str() != "-");
         let name = path.map_or("standard input".to_owned(), |it| it.display().to_string());
-        if let Some(address) = Address::parse(&name, redis_password)? {
+        if let Some(address) = Address::parse(&name, redis)? {
             return Ok(Input::Redis(address));
         }
         match Source::open(path) {

@@ -2,20 +2,17 @@
 //!
 //! After [`Failure::Unreachable`] the connection is unusable. [`Failure::Refused`] concerns one reply.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_console::failure::Failure;
 use tinykv_keys::VALUE_BYTES_MAX;
-use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::address::Address;
+use super::socket::Socket;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const IO_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits of one reply.
@@ -23,28 +20,23 @@ const REPLY_BYTES_MAX: usize = 512 << 20;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 const DEPTH_MAX: usize = 8;
 
+/// The beginnings of errors that every command would get.
+const UNAVAILABLE: [&str; 5] = [
+    "ERR max number of clients",
+    "DENIED",
+    "LOADING",
+    "MASTERDOWN",
+    "BUSY",
+];
+
+const TLS_ADVICE: &str = "--redis-ca names the server's authority; a server with `tls-auth-clients yes` needs --redis-cert and --redis-key";
+
 /// The description of [`Reply::TooLong`].
 pub(crate) const TOO_LONG: &str = "a value is longer than 8 MiB";
 
-trait Socket: Read + Write + Send {
-    fn tcp(&self) -> &TcpStream;
-}
-
-impl Socket for TcpStream {
-    fn tcp(&self) -> &TcpStream {
-        self
-    }
-}
-
-impl Socket for StreamOwned<ClientConnection, TcpStream> {
-    fn tcp(&self) -> &TcpStream {
-        &self.sock
-    }
-}
-
 /// A connection that is logged in.
 pub(crate) struct Connection {
-    socket: BufReader<Box<dyn Socket>>,
+    socket: BufReader<Socket>,
     /// The commands that the next `receive` sends.
     unsent: Vec<u8>,
     /// Whether the server has `HPEXPIRETIME`, which came with Redis 7.4.
@@ -73,28 +65,62 @@ impl Connection {
         let mut connection = Connection {
             socket: BufReader::with_capacity(
                 64 << 10,
-                connect(address).map_err(connection_failure)?,
+                Socket::connect(address, IO_TIMEOUT).map_err(connection_failure)?,
             ),
             unsent: Vec::new(),
             has_field_expiry: false,
             string_bytes_max: VALUE_BYTES_MAX,
         };
-        let login = match (&address.user[..], &address.password) {
+        connection
+            .log_in(address)
+            .map_err(|failure| match failure {
+                Failure::Unreachable(_) if address.tls.is_some() => failure.with_line(TLS_ADVICE),
+                Failure::Unreachable(_) => failure.with_line("if the port has TLS, use rediss://"),
+                _ => failure,
+            })?;
+        // A proxy may not accept either.
+        if connection.info("server")?.field("redis_version").is_some() {
+            connection
+                .socket
+                .get_ref()
+                .keep_alive()
+                .map_err(connection_failure)?;
+            let _may_be_refused = connection.call(&[b"CLIENT", b"NO-EVICT", b"on"])?;
+        }
+        Ok(connection)
+    }
+
+    fn log_in(&mut self, address: &Address) -> Result<(), Failure> {
+        let mut reply = match (&address.user[..], &address.password) {
             ([], None) => Reply::Null,
-            ([], Some(password)) => connection.call(&[b"AUTH", password])?,
+            ([], Some(password)) => self.call(&[b"AUTH", password])?,
             // As in `redis-cli`, a single word before the `@` is the password.
-            (password, None) => connection.call(&[b"AUTH", password])?,
-            (user, Some(password)) => connection.call(&[b"AUTH", user, password])?,
+            (password, None) => self.call(&[b"AUTH", password])?,
+            (user, Some(password)) => self.call(&[b"AUTH", user, password])?,
         };
-        // The error is not shown, because a server that lacks `AUTH` quotes the arguments.
-        let problem = match (login, connection.call(&[b"PING"])?) {
-            (Reply::Error(_), _) => "the login was refused; check the user and the password",
-            (_, Reply::Error(error)) if error.starts_with("NOAUTH") => {
+        let is_refused = matches!(reply, Reply::Error(_));
+        if !is_refused {
+            reply = self.call(&[b"PING"])?;
+        }
+        let problem = match &reply {
+            Reply::Error(error) if UNAVAILABLE.iter().any(|it| error.starts_with(it)) => error,
+            // The error is not shown, because a server that lacks `AUTH` quotes the arguments.
+            _ if is_refused => "the login was refused; check the user and the password",
+            Reply::Error(error) if error.starts_with("NOAUTH") => {
                 "a password is required; give it in the URL or in REDISCLI_AUTH"
             }
-            _ => return Ok(connection),
+            _ => return Ok(()),
         };
         Err(Failure::Refused(problem.to_owned()))
+    }
+
+    /// Returns a setting of the server, if it shows that.
+    pub(crate) fn setting(&mut self, name: &str) -> Result<Option<String>, Failure> {
+        Ok(self
+            .call(&[b"CONFIG", b"GET", name.as_bytes()])?
+            .field(name)
+            .text()
+            .ok())
     }
 
     /// Returns whether the server has a command, which must need arguments.
@@ -134,10 +160,9 @@ impl Connection {
 
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         if !self.unsent.is_empty() {
-            let socket = self.socket.get_mut();
-            socket
-                .write_all(&self.unsent)
-                .and_then(|()| socket.flush())
+            self.socket
+                .get_ref()
+                .send(&self.unsent)
                 .map_err(connection_failure)?;
             self.unsent.clear();
         }
@@ -147,7 +172,7 @@ impl Connection {
     pub(crate) fn set_read_timeout(&self, timeout: Duration) -> Result<(), Failure> {
         self.socket
             .get_ref()
-            .tcp()
+            .tcp
             .set_read_timeout(Some(timeout))
             .map_err(connection_failure)
     }
@@ -294,31 +319,4 @@ pub(crate) fn connection_failure(error: io::Error) -> Failure {
         ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
         _ => error.to_string(),
     })
-}
-
-fn connect(address: &Address) -> io::Result<Box<dyn Socket>> {
-    let host = address.host.trim_matches(['[', ']']);
-    let mut socket = Err(ErrorKind::AddrNotAvailable.into());
-    for candidate in (host, address.port).to_socket_addrs()? {
-        socket = socket.or_else(|_| TcpStream::connect_timeout(&candidate, CONNECT_TIMEOUT));
-    }
-    let socket = socket?;
-    socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(IO_TIMEOUT))?;
-    socket.set_write_timeout(Some(IO_TIMEOUT))?;
-    if !address.uses_tls {
-        return Ok(Box::new(socket));
-    }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    #[expect(deprecated, reason = "ring is the only provider in the build")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(io::Error::other)?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let name = host.to_owned().try_into().map_err(io::Error::other)?;
-    let session = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-    Ok(Box::new(StreamOwned::new(session, socket)))
 }

@@ -39,13 +39,7 @@ pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failu
         ));
     }
     let setting = "notify-keyspace-events";
-    let events = connection.call(&[b"CONFIG", b"GET", setting.as_bytes()])?;
-    if let Some(flags) = events
-        .field(setting)
-        .text()
-        .ok()
-        .filter(|it| !it.is_empty())
-    {
+    if let Some(flags) = connection.setting(setting)?.filter(|it| !it.is_empty()) {
         warnings.push(format!(
             "settings are not imported; run `CONFIG SET {setting} {flags}` on TinyKV"
         ));
