@@ -19,8 +19,8 @@ mod link;
 mod plan;
 mod spool;
 mod status;
+mod unknown;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,13 +29,12 @@ use tinykv_console::global::Global;
 use tinykv_console::output;
 use tinykv_console::progress::Progress;
 use tinykv_console::signals::Interrupt;
-use tinykv_keys::Database;
 use tinykv_keys::cluster_version::REPLAY_FROM;
 use tinykv_records::Outcome;
-use tinykv_types::commands::replay::SourceKey;
 use tokio::sync::oneshot;
 
 use super::read::{self, ReaderOptions, RecordSink};
+use super::redis::snapshot::NO_PRODUCER_IDS;
 use super::redis::{self, survey};
 use super::target::Target;
 use super::window::Window;
@@ -43,18 +42,16 @@ use super::{Importer, Totals, load, warn};
 use crate::collections::Client;
 use crate::libraries;
 use crate::redis::address::Address;
-use crate::redis::connection::{Connection, Reply};
+use crate::redis::connection::Connection;
 use checkpoint::{Checkpoint, Position, Step};
 use copies::{Copier, KeyCopy};
 use link::{Link, Start};
 use plan::Action;
 use status::{Sample, State, Status};
+use unknown::UnknownCommands;
 
 /// The pause after a round that found nothing to do.
 const IDLE_PAUSE: Duration = Duration::from_millis(20);
-
-/// Maximum number of unsupported commands that get a warning.
-const WARNINGS_MAX: usize = 100;
 
 const START_OVER: &str =
     "--replace removes all raw keys and functions from the cluster, and starts over";
@@ -79,8 +76,7 @@ struct Follower<'a> {
     /// The position after the last command that was read.
     position: Position,
     status: Status,
-    /// The unsupported commands that have had a warning.
-    warned: BTreeSet<Bytes>,
+    unknown: UnknownCommands,
     /// False after a command that no further attempt can get past.
     can_resume: bool,
 }
@@ -131,7 +127,7 @@ impl Follow<'_> {
             checkpoint,
             position,
             status: Status::new(self.global.output()),
-            warned: BTreeSet::new(),
+            unknown: UnknownCommands::default(),
             can_resume: true,
         };
         let followed = Box::pin(follower.run()).await;
@@ -251,7 +247,7 @@ impl Follower<'_> {
                 redis::list_databases(&mut self.copier.connection)
                     .map_err(|it| address.attribute(it))?;
                 self.checkpoint.remove().await?;
-                self.status.print(state, offset, 0, 0);
+                self.status.print(state, &self.position, 0, 0);
                 return Ok(());
             }
             self.maybe_print(state)?;
@@ -265,11 +261,21 @@ impl Follower<'_> {
     async fn apply_until(&mut self, offset: u64) -> Result<bool, Failure> {
         let (address, mut has_writes) = (self.settings.address, false);
         while self.position.offset < offset {
-            let command = self
+            let mut command = self
                 .link
                 .read_command()
                 .map_err(|it| address.attribute(it))?;
-            let action = plan::action(&command, self.position.database);
+            let mut action = plan::action(&command, self.position.database);
+            if let Ok(Action::Unknown(database)) = action {
+                let resolved =
+                    self.unknown
+                        .resolve(&mut self.copier.connection, &mut command, database);
+                action = resolved.map_err(|it| address.attribute(it))?;
+            }
+            if !self.position.has_skipped && plan::has_producer_id(&command.words) {
+                self.position.has_skipped = true;
+                warn(&[NO_PRODUCER_IDS.to_owned()]);
+            }
             self.can_resume = action.is_ok();
             let action = action.map_err(|it| address.attribute(Failure::Refused(it)))?;
             has_writes |= plan::is_from_client(&action, &command.words);
@@ -311,10 +317,12 @@ impl Follower<'_> {
             Action::Select(number) => self.position.database = number,
             Action::Apply(database) => return Ok(Some(Step::Apply(database, words))),
             Action::Copy(keys) => return Ok(Some(Step::MarkStale(keys))),
-            Action::Unknown(database) => {
-                return self
-                    .on_unknown(database, &words)
-                    .map_err(|it| self.settings.address.attribute(it));
+            Action::Unknown(_) => {
+                self.can_resume = false;
+                let name = words[0].escape_ascii();
+                return Err(self.settings.address.attribute(Failure::Refused(format!(
+                    "a client has run {name}, which TinyKV lacks, and which names no keys to copy"
+                ))));
             }
             Action::Flush(database) => self.checkpoint.flush(database).await?,
             Action::Function(words) => {
@@ -322,30 +330,6 @@ impl Follower<'_> {
             }
         }
         Ok(None)
-    }
-
-    /// Asks the source for the keys of a command that TinyKV lacks, so that they are copied instead.
-    fn on_unknown(&mut self, database: Database, words: &[Bytes]) -> Result<Option<Step>, Failure> {
-        if self.warned.len() < WARNINGS_MAX
-            && self.warned.insert(words[0].to_ascii_uppercase().into())
-        {
-            let name = words[0].escape_ascii();
-            warn(&[format!(
-                "Redis has replicated {name}, which TinyKV lacks. Its keys are copied, but a client that sends it will fail after the switch"
-            )]);
-        }
-        let mut question: Vec<&[u8]> = vec![b"COMMAND", b"GETKEYS"];
-        question.extend(words.iter().map(|it| &it[..]));
-        match self.copier.connection.call(&question)? {
-            Reply::Error(error) if error.contains("no key arguments") => Ok(None),
-            names => Ok(Some(Step::MarkStale(
-                names
-                    .strings()?
-                    .into_iter()
-                    .map(|name| SourceKey { database, name })
-                    .collect(),
-            ))),
-        }
     }
 
     /// Commits the rest of the round, with copies that were taken at the present position.
@@ -392,7 +376,7 @@ impl Follower<'_> {
             let offset = self.position.offset;
             self.status.print(
                 state,
-                offset,
+                &self.position,
                 newest.saturating_sub(offset),
                 self.checkpoint.stale_count,
             );

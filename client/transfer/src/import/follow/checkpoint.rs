@@ -43,6 +43,9 @@ pub(super) struct Position {
     pub(super) database: i64,
     /// See [`Replay::has_field_expiry`].
     pub(super) has_field_expiry: bool,
+    /// Whether data beside the keys and their values was left out, with a warning.
+    #[serde(default)]
+    pub(super) has_skipped: bool,
 }
 
 /// An atomic change.

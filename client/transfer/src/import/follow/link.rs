@@ -85,6 +85,7 @@ impl Link {
                     .ok_or_else(unexpected_reply)?,
                 database: 0,
                 has_field_expiry: false,
+                has_skipped: false,
             }),
             (&["CONTINUE", history], Some(stored)) => Start::Stream(Position {
                 history: history.to_owned(),
@@ -126,6 +127,7 @@ impl Link {
                         expires_at: Some(_),
                         ..
                     }) => position.has_field_expiry = true,
+                    Event::ModuleData(_) | Event::ProducerIds => position.has_skipped = true,
                     _ => {}
                 }
                 assembler.on_event(event)

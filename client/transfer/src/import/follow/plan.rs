@@ -15,7 +15,7 @@ pub(super) enum Action {
     Select(i64),
     /// The command runs in this database.
     Apply(Database),
-    /// The command exceeds a limit, so its keys are copied instead.
+    /// The command exceeds a limit or is unknown, so its keys are copied instead.
     Copy(Vec<SourceKey>),
     /// TinyKV lacks the command.
     Unknown(Database),
@@ -115,6 +115,18 @@ pub(super) fn may_expire_fields(command: &Command) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns whether a command is an `XADD` of an idempotent producer.
+pub(super) fn has_producer_id(words: &[Bytes]) -> bool {
+    let mut options = words.iter().skip(2).take_while(|it| !it.contains(&b'-'));
+    is_among(&words[0], &["xadd"]) && options.any(|it| is_among(it, &["idmp", "idmpauto"]))
+}
+
+fn is_among(word: &[u8], names: &[&str]) -> bool {
+    names
+        .iter()
+        .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
 }
 
 fn repeatable(words: &[Bytes]) -> Vec<Bytes> {

@@ -7,6 +7,8 @@ use tinykv_console::failure::Failure;
 use tinykv_console::output::{self, Output};
 use tokio::time::Instant;
 
+use super::checkpoint::Position;
+
 /// The time without a write after which the source's writers count as stopped.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 
@@ -112,7 +114,13 @@ impl Status {
         })
     }
 
-    pub(super) fn print(&mut self, state: State, offset: u64, lag_bytes: u64, stale_keys: u64) {
+    pub(super) fn print(
+        &mut self,
+        state: State,
+        position: &Position,
+        lag_bytes: u64,
+        stale_keys: u64,
+    ) {
         self.printed = Some((state, self.now()));
         // Before the first round has ended, the age of the stream is unknown.
         let lag_ms = self.last.map(|_| self.lag().as_millis() as u64);
@@ -125,7 +133,8 @@ impl Status {
         output::print_best_effort(&match state {
             _ if self.output == Output::Json => serde_json::json!({
                 "state": state,
-                "offset": offset,
+                "offset": position.offset,
+                "skipped": position.has_skipped,
                 "lag_bytes": lag_bytes,
                 "lag_ms": lag_ms,
                 "stale_keys": stale_keys,
@@ -138,7 +147,8 @@ impl Status {
             State::InSync => {
                 "in sync, and nothing writes to Redis; to switch, press Ctrl-C".to_owned()
             }
-            State::Complete => {
+            State::Complete if position.has_skipped => "complete, without the data of modules or the ids of producers; switch only if no application needs them".to_owned(),
+State::Complete => {
                 "complete: the cluster has all of Redis's writes, and it is safe to switch"
                     .to_owned()
             }
