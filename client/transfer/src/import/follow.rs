@@ -17,6 +17,7 @@ mod checkpoint;
 mod copies;
 mod link;
 mod plan;
+mod requirements;
 mod spool;
 mod status;
 mod unknown;
@@ -115,7 +116,7 @@ impl Follow<'_> {
             (Start::Snapshot(_), Some(_)) => {
                 return Err(source(Failure::Refused(format!(
                     "it no longer has the writes since the interruption: it is another server, has restarted, or \
-                     needs a larger repl-backlog-size\n{START_OVER}"
+                     needs a larger repl-backlog-size or repl-backlog-ttl\n{START_OVER}"
                 ))));
             }
         };
@@ -143,13 +144,7 @@ impl Follow<'_> {
     /// Reports what would otherwise fail only after the snapshot.
     fn check_source(&self) -> Result<(), Failure> {
         let connection = &mut Connection::open(self.address)?;
-        if connection.info("cluster")?.field("cluster_enabled") == Some("1") {
-            return Err(Failure::Refused(
-                "it is one node of a cluster; import from each primary without --follow".to_owned(),
-            ));
-        }
-        copies::check_commands(connection)?;
-        redis::list_databases(connection)?;
+        requirements::check(connection)?;
         warn(&survey::warnings(connection)?);
         Ok(())
     }

@@ -1,6 +1,10 @@
 //! Reads keys from the source, in one transaction with its offset.
+//!
+//! A server at its `maxmemory` refuses transactions. The same commands then go as a pipeline, whose copies count only
+//! if the offset is the same before and after them.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
@@ -11,16 +15,23 @@ use tinykv_types::portable::{Chunk, Request};
 use tinykv_types::rdb::Error;
 use tinykv_types::rdb::file::{self, Ending, Event};
 use tinykv_types::rdb::payload::{self, Value};
+use tokio::time::Instant;
 
-use super::plan;
+use super::{plan, requirements};
 use crate::collections::build_unit;
 use crate::import::read::RecordSink;
 use crate::import::redis::snapshot::Assembler;
 use crate::redis::address::Address;
-use crate::redis::connection::{Connection, Info, Reply, unexpected_reply};
+use crate::redis::connection::{Connection, IO_TIMEOUT, Info, Reply, unexpected_reply};
 
 /// The size on the source after which a transaction takes no further key.
 const FETCH_BYTES: u64 = 8 << 20;
+
+/// Maximum number of keys in a pipeline. Redis runs a short one without a write in between.
+const PIPELINE_KEYS_MAX: usize = 32;
+
+/// The pause between attempts while a script occupies the source.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The size that is assumed if the source reports none.
 const ASSUMED_BYTES: u64 = 64 << 10;
@@ -48,28 +59,6 @@ pub(super) struct KeyCopy {
     expires_at: Option<PlacementTime>,
 }
 
-/// Fails unless the source allows the commands that copies need.
-pub(super) fn check_commands(connection: &mut Connection) -> Result<(), Failure> {
-    for line in [
-        "MULTI",
-        "SELECT 0",
-        "DUMP ",
-        "PTTL ",
-        "INFO replication",
-        "EXEC",
-    ] {
-        if let Reply::Error(error) =
-            connection.call(&Vec::from_iter(line.split(' ').map(str::as_bytes)))?
-        {
-            return Err(Failure::Refused(format!(
-                "it refuses {}, which --follow needs: {error}",
-                line.trim()
-            )));
-        }
-    }
-    Ok(())
-}
-
 impl Copier {
     pub(super) fn open(address: &Address, history: &str) -> Result<Copier, Failure> {
         let mut connection = Connection::open(address)?;
@@ -83,24 +72,66 @@ impl Copier {
 
     /// Returns the source's offset, and copies of the leading keys at that offset.
     pub(super) fn fetch(&mut self, keys: &[SourceKey]) -> Result<(u64, Vec<KeyCopy>), Failure> {
+        let deadline = Instant::now() + IO_TIMEOUT;
+        loop {
+            match self.try_fetch(keys) {
+                Err(Failure::Refused(error))
+                    if error.contains("BUSY ") && Instant::now() < deadline =>
+                {
+                    std::thread::park_timeout(BUSY_PAUSE)
+                }
+                fetched => return fetched,
+            }
+        }
+    }
+
+    fn try_fetch(&mut self, keys: &[SourceKey]) -> Result<(u64, Vec<KeyCopy>), Failure> {
         let keys = &keys[..self.fitting_count(keys)?];
+        self.connection.send(&[b"MULTI"]);
+        let count = self.request(keys);
+        self.connection.send(&[b"EXEC"]);
+        let (queued, executed) = (self.receive(1 + count)?, self.connection.receive()?);
+        let replies = Reply::Array(queued)
+            .strings()
+            .and_then(|_| executed.array());
+        match replies {
+            Err(Failure::Refused(error)) if error.starts_with("OOM") => {}
+            replies => return self.parse(keys, replies?),
+        }
+        let keys = &keys[..keys.len().min(PIPELINE_KEYS_MAX)];
+        self.request(&[]);
+        let count = self.request(keys);
+        let (first, replies) = (self.receive(1)?, self.receive(count)?);
+        let ((before, _), (after, copies)) = (self.parse(&[], first)?, self.parse(keys, replies)?);
+        Ok((after, if before == after { copies } else { Vec::new() }))
+    }
+
+    /// Queues the commands for copies and for the offset, and returns their number.
+    fn request(&mut self, keys: &[SourceKey]) -> usize {
         let expiry: &[u8] = if self.has_expiry_times {
             b"PEXPIRETIME"
         } else {
             b"PTTL"
         };
-        self.connection.send(&[b"MULTI"]);
         for key in keys {
             self.select(key);
             self.connection.send(&[b"DUMP", &key.name]);
             self.connection.send(&[expiry, &key.name]);
         }
         self.connection.send(&[b"INFO", b"replication"]);
-        self.connection.send(&[b"EXEC"]);
-        for _ in 0..2 + 3 * keys.len() {
-            self.connection.receive()?.bytes()?;
-        }
-        let mut replies = self.connection.receive()?.array()?.into_iter();
+        3 * keys.len() + 1
+    }
+
+    fn receive(&mut self, count: usize) -> Result<Vec<Reply>, Failure> {
+        (0..count).map(|_| self.connection.receive()).collect()
+    }
+
+    fn parse(
+        &self,
+        keys: &[SourceKey],
+        replies: Vec<Reply>,
+    ) -> Result<(u64, Vec<KeyCopy>), Failure> {
+        let mut replies = replies.into_iter();
         let mut next = || replies.next().ok_or_else(unexpected_reply);
         let base_ms = if self.has_expiry_times {
             0
@@ -122,6 +153,7 @@ impl Copier {
             });
         }
         let info = Info(next()?.text()?);
+        requirements::check_role(&info)?;
         if info.field("master_replid") != Some(&self.history) {
             return Err(Failure::Refused("its replication id has changed: it has failed over, or the address leads to several servers".to_owned()));
         }
@@ -138,7 +170,7 @@ impl Copier {
         }
         let (mut count, mut bytes) = (0, 0u64);
         for _ in keys {
-            self.connection.receive()?.bytes()?;
+            let _selected = self.connection.receive()?;
             count += usize::from(bytes < FETCH_BYTES);
             bytes = bytes.saturating_add(match self.connection.receive()? {
                 Reply::Null => 0,

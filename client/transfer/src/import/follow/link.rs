@@ -34,6 +34,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum length of the line before a snapshot.
 const HEADER_BYTES_MAX: u64 = 1024;
 
+const DROPPED_ADVICE: &str = "Redis's log has the reason, such as `client-output-buffer-limit replica` or a snapshot that failed";
+
 /// The stream of a server that has accepted the replica.
 pub(super) struct Link {
     input: BufReader<spool::Reader>,
@@ -70,9 +72,7 @@ impl Link {
         // Valkey 9 sends no field expiry to a replica of unknown version, and hangs up instead.
         let _redis_refuses_it = connection.call(&[b"REPLCONF", b"version", b"9.1.0"])?;
         let mut ask = |words: &[&[u8]]| match connection.call(words)? {
-            Reply::Error(error) => Err(Failure::Refused(format!(
-                "it refuses replication: {error}\nallow PSYNC and REPLCONF, or stop its writers and import without --follow"
-            ))),
+            Reply::Error(error) => Err(refusal(&error)),
             reply => reply.text(),
         };
         ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
@@ -93,7 +93,8 @@ impl Link {
             }),
             _ => return Err(unexpected_reply()),
         };
-        let ((mut writer, reader), committed) = (spool::pipe(SPOOL_FILE_BYTES), Arc::default());
+        let ((mut writer, reader), committed) =
+            (spool::pipe(SPOOL_FILE_BYTES, IO_TIMEOUT), Arc::default());
         let link = Link {
             input: BufReader::with_capacity(BUFFER_BYTES, reader),
             committed: Arc::clone(&committed),
@@ -195,29 +196,32 @@ impl Link {
     }
 }
 
+/// Returns the failure for an error in the replication protocol.
+pub(super) fn refusal(error: &str) -> Failure {
+    Failure::Refused(format!(
+        "it refuses replication: {error}\nallow PSYNC and REPLCONF, or stop its writers and import without --follow"
+    ))
+}
+
 fn receive(
     mut connection: Connection,
     spool: &mut spool::Writer,
     committed: &AtomicU64,
 ) -> Result<(), Failure> {
-    let (mut heard_at, mut reported_at) = (Instant::now(), Instant::now());
+    let mut reported_at = Instant::now();
     let mut buffer = vec![0; BUFFER_BYTES];
     connection.set_read_timeout(REPORT_INTERVAL)?;
     while spool.has_reader() {
-        match connection.read_bytes(&mut buffer)? {
-            [] if heard_at.elapsed() >= IO_TIMEOUT => {
-                return Err(connection_failure(io::ErrorKind::WouldBlock.into()));
-            }
-            [] => {}
-            bytes => {
-                spool.write(bytes).map_err(temporary_file_failure)?;
-                heard_at = Instant::now();
-            }
-        }
+        let bytes = connection
+            .read_bytes(&mut buffer)
+            .map_err(|it| it.with_line(DROPPED_ADVICE))?;
+        spool.write(bytes).map_err(temporary_file_failure)?;
         if reported_at.elapsed() >= REPORT_INTERVAL {
             let offset = committed.load(Ordering::Relaxed).to_string();
             connection.send(&[b"REPLCONF", b"ACK", offset.as_bytes()]);
-            connection.flush()?;
+            connection
+                .flush()
+                .map_err(|it| it.with_line(DROPPED_ADVICE))?;
             reported_at = Instant::now();
         }
     }

@@ -8,6 +8,9 @@ use tinykv_types::{commands, number};
 
 use super::link::Command;
 
+pub(super) const REPLICATES_SCRIPTS: &str =
+    "it replicates scripts instead of their effects; set lua-replicate-commands to yes";
+
 /// The treatment of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action {
@@ -47,10 +50,7 @@ pub(super) fn action(command: &Command, selected: i64) -> Result<Action, String>
         b"function" => Action::Function(repeatable(words)),
         b"swapdb" => return Err("a client has run SWAPDB, which TinyKV lacks".to_owned()),
         b"eval" | b"evalsha" => {
-            return Err(
-                "it replicates scripts instead of their effects; set lua-replicate-commands to yes"
-                    .to_owned(),
-            );
+            return Err(REPLICATES_SCRIPTS.to_owned());
         }
         name => {
             let database = database()?;

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -37,11 +38,13 @@ pub(super) struct Writer {
 pub(super) struct Reader {
     shared: Arc<Shared>,
     file_bytes: u64,
+    /// Maximum wait of a read. Silence while nothing is read is normal, up to `repl-ping-replica-period`.
+    timeout: Duration,
     /// The number of bytes ever read.
     pub(super) position: u64,
 }
 
-pub(super) fn pipe(file_bytes: u64) -> (Writer, Reader) {
+pub(super) fn pipe(file_bytes: u64, timeout: Duration) -> (Writer, Reader) {
     let shared = Arc::<Shared>::default();
     let writer = Writer {
         shared: Arc::clone(&shared),
@@ -52,6 +55,7 @@ pub(super) fn pipe(file_bytes: u64) -> (Writer, Reader) {
         Reader {
             shared,
             file_bytes,
+            timeout,
             position: 0,
         },
     )
@@ -107,9 +111,18 @@ impl Reader {
 impl Read for Reader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let mut state = self.shared.state.lock();
-        self.shared.changed.wait_while(&mut state, |it| {
-            it.len == self.position && it.failure.is_none()
-        });
+        let is_empty = |it: &mut State| it.len == self.position && it.failure.is_none();
+        if self
+            .shared
+            .changed
+            .wait_while_for(&mut state, is_empty, self.timeout)
+            .timed_out()
+        {
+            return Err(io::Error::other(format!(
+                "no answer for {} s",
+                self.timeout.as_secs()
+            )));
+        }
         let (file, available) = (state.files.front().cloned(), state.len - self.position);
         drop(state);
         self.check()?;
@@ -135,7 +148,7 @@ mod tests {
 
     #[test]
     fn bytes_cross_files_which_are_freed_when_read() {
-        let (mut writer, mut reader) = pipe(4);
+        let (mut writer, mut reader) = pipe(4, Duration::from_millis(1));
         for len in 1..12 {
             let (bytes, mut read) = (Vec::from_iter(0..len), vec![0; len.into()]);
             writer.write(&bytes).expect("written");
@@ -143,6 +156,8 @@ mod tests {
             assert_eq!(read, bytes);
             assert!(reader.shared.state.lock().files.len() <= 1);
         }
+        reader.read(&mut [0]).expect_err("silent");
+        reader.check().expect("silence alone is no failure");
         writer.fail("gone".to_owned());
         assert_eq!(
             reader.read(&mut [0]).expect_err("ended").to_string(),

@@ -19,6 +19,20 @@ pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failu
             "the server evicts keys by the policy {policy}; TinyKV evicts nothing"
         ));
     }
+    if info.field("role") == Some("slave") {
+        warnings.push(
+            "the server is a replica; writes that it has not received are not imported".to_owned(),
+        );
+    }
+    if info.field("min_slaves_good_slaves").is_some() {
+        warnings.push("the server has min-replicas-to-write, and counts an importer with --follow as a replica".to_owned());
+    }
+    if connection
+        .setting("client-output-buffer-limit")?
+        .is_some_and(|it| it.starts_with("normal ") && !it.starts_with("normal 0 0 "))
+    {
+        warnings.push("the server has `client-output-buffer-limit normal`, and disconnects an import whose values exceed it".to_owned());
+    }
     let modules = connection
         .call(&[b"MODULE", b"LIST"])?
         .array()
@@ -52,8 +66,10 @@ pub(super) fn read_libraries(
     connection: &mut Connection,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
+    // Both came with Redis 7.0, but `FUNCTION` is often renamed.
+    let has_functions = connection.has_command(b"FCALL")?;
     match connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])? {
-        Reply::Error(error) if error.contains("unknown command") => {}
+        Reply::Error(error) if error.contains("unknown command") && !has_functions => {}
         Reply::Error(error) => outcome.warnings.push(format!(
             "functions, if there are any, are not imported: {error}"
         )),
