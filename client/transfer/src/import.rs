@@ -77,12 +77,12 @@ pub struct Import {
     /// File to read, - for standard input, or the URL of a Redis server [default: -]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Write nothing; show what would be written and all errors
+    /// Write nothing; show what would be written and all errors. With --follow, Redis takes a snapshot for this
     #[arg(long)]
     check: bool,
     /// Copy a Redis into an empty cluster as its replica, and apply its writes until Ctrl-C; continues an
     /// interrupted move
-    #[arg(long, conflicts_with_all = ["check", "skip", "txn"])]
+    #[arg(long, conflicts_with_all = ["skip", "txn"])]
     follow: bool,
     /// With --follow, first remove ALL raw keys and functions from the cluster, and start over
     #[arg(long, requires = "follow")]
@@ -130,7 +130,11 @@ impl Import {
                 replaces: self.replace,
                 concurrency: self.concurrency.into(),
             };
-            return Box::pin(follow.run()).await;
+            return if self.check {
+                Box::pin(follow.check()).await
+            } else {
+                Box::pin(follow.run()).await
+            };
         }
         let start = |plan| source.start(self.reading.format_options(), plan);
         let mut account = Totals::default();
@@ -146,16 +150,14 @@ impl Import {
             let progress = Progress::new(source.bytes());
             let mut checked = CheckReport::read(start(to_the_end)?, &progress).await;
             progress.finish();
+            if let Input::Redis(address) = &source {
+                checked.warnings.extend(follow::predict_refusal(address));
+            }
             warn(&checked.warnings);
             if self.check {
-                checked.reject_left_out();
+                return checked.conclude(global.output());
             }
-            let problems = checked.problems();
-            if self.check {
-                checked.print(global.output());
-                return problems.map_or(Ok(()), |problems| Err(Failure::Refused(problems)));
-            }
-            if let Some(problems) = problems {
+            if let Some(problems) = checked.problems() {
                 account.print(global.output(), Duration::ZERO);
                 let sentence = format!("{problems}\nnothing was written");
                 return Err(Failure::Refused(sentence));

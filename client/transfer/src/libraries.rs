@@ -5,7 +5,7 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
 use tinykv_records::text::escaped;
-use tinykv_redis::functions::FunctionStore;
+use tinykv_redis::functions::{FunctionStore, find_refused};
 use tinykv_types::reply::Reply;
 
 /// Loads libraries, and replaces those of the same names. Fails with the titles of those that are refused.
@@ -42,6 +42,18 @@ pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure
     } else {
         Err(Failure::Refused(problems.join("\n")))
     }
+}
+
+/// Returns a description of each library that [`load`] would refuse.
+pub(super) fn check(texts: &[Bytes]) -> Vec<String> {
+    let describe = |(text, error): (&Bytes, Reply)| {
+        format!(
+            "the functions of `{}` cannot be imported: {}",
+            title(text),
+            failure(&error)
+        )
+    };
+    find_refused(texts).into_iter().map(describe).collect()
 }
 
 /// Runs a `FUNCTION` command. The removal of a missing library succeeds, so that it can be repeated.

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use serde::Serialize;
+use tinykv_console::failure::Failure;
 use tinykv_console::output::{self, Output};
 use tinykv_console::progress::{Progress, TransferStats, format_records};
 use tinykv_records::{Problem, UtcTime, WrittenRecord};
@@ -35,9 +36,9 @@ pub(super) struct CheckReport {
     /// The first lines of Redis's libraries of functions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     libraries: Vec<String>,
-    /// A list of the keys that an import would skip.
+    /// Descriptions of the keys and libraries that an import would skip.
     #[serde(skip)]
-    left_out: Option<String>,
+    left_out: Vec<String>,
     /// The first records.
     first: Vec<WrittenRecord>,
     problems: Vec<ProblemCount>,
@@ -83,7 +84,8 @@ impl CheckReport {
                         .iter()
                         .map(|it| libraries::title(it))
                         .collect();
-                    checked.left_out = outcome.left_out;
+                    checked.left_out = libraries::check(&outcome.libraries);
+                    checked.left_out.extend(outcome.left_out);
                 }
             }
         }
@@ -115,11 +117,14 @@ impl CheckReport {
         }
     }
 
-    /// Counts the keys that an import would skip as a problem.
-    pub(super) fn reject_left_out(&mut self) {
-        if let Some(list) = self.left_out.take() {
+    /// Prints the result of `--check`. Fails if an import would fail, or skip anything.
+    pub(super) fn conclude(mut self, output: Output) -> Result<(), Failure> {
+        for list in std::mem::take(&mut self.left_out) {
             self.add_problem(Problem::at(0, None, list));
         }
+        self.print(output);
+        self.problems()
+            .map_or(Ok(()), |it| Err(Failure::Refused(it)))
     }
 
     fn add_problem(&mut self, problem: Problem) {
@@ -159,7 +164,7 @@ impl CheckReport {
         (!text.is_empty()).then(|| text.trim_end().to_owned())
     }
 
-    pub(super) fn print(&self, output: Output) {
+    fn print(&self, output: Output) {
         if output == Output::Json {
             output::print_json(self);
             return;

@@ -34,6 +34,7 @@ use tinykv_keys::cluster_version::REPLAY_FROM;
 use tinykv_records::Outcome;
 use tokio::sync::oneshot;
 
+use super::check::CheckReport;
 use super::read::{self, ReaderOptions, RecordSink};
 use super::redis::snapshot::NO_PRODUCER_IDS;
 use super::redis::{self, survey};
@@ -59,6 +60,14 @@ const START_OVER: &str =
 const RESUME: &str =
     "the move is not complete; to continue it, run the command again without --replace";
 
+const WHOLE_INPUT: ReaderOptions = ReaderOptions {
+    skip: 0,
+    resumes_after: 0,
+    continues_on_error: false,
+    is_transactional: false,
+    forms_runs: false,
+};
+
 /// The settings of a move.
 pub(super) struct Follow<'a> {
     pub(super) global: &'a Global,
@@ -82,30 +91,26 @@ struct Follower<'a> {
     can_resume: bool,
 }
 
+/// Returns a warning if a server would refuse a live move.
+pub(super) fn predict_refusal(address: &Address) -> Option<String> {
+    let checked = Connection::open(address).and_then(|mut it| requirements::check(&mut it));
+    checked
+        .err()
+        .map(|it| format!("--follow would fail, because {it}"))
+}
+
 impl Follow<'_> {
     pub(super) async fn run(&self) -> Result<(), Failure> {
-        if self.address.database.is_some() {
-            return Err(Failure::Refused(
-                "--follow moves a whole server; remove the database from the URL".to_owned(),
-            ));
-        }
-        if self.global.cluster_version().await? < REPLAY_FROM {
-            return Err(Failure::Refused(format!(
-                "--follow needs cluster version {REPLAY_FROM}; see `tinykv-ctl status`"
-            )));
-        }
         let source = |failure| self.address.attribute(failure);
-        self.check_source().map_err(source)?;
+        warn(&self.check_requirements().await?);
         let mut checkpoint = Checkpoint::new(Client::new(self.global));
         let stored = if self.replaces {
             None
         } else {
             checkpoint.take_over().await?
         };
-        if stored.is_none() && !self.replaces && checkpoint.has_keys().await? {
-            return Err(Failure::Refused(format!(
-                "the cluster has keys, and no move that can continue\n{START_OVER}"
-            )));
+        if stored.is_none() {
+            self.check_empty(&checkpoint).await?;
         }
         let (link, start) = Link::open(self.address, stored.as_ref()).map_err(source)?;
         let (link, position) = match (start, stored) {
@@ -141,11 +146,53 @@ impl Follow<'_> {
         })
     }
 
-    /// Reports what would otherwise fail only after the snapshot.
-    fn check_source(&self) -> Result<(), Failure> {
-        let connection = &mut Connection::open(self.address)?;
-        requirements::check(connection)?;
-        warn(&survey::warnings(connection)?);
+    /// Reads a snapshot as a new move would, and writes nothing.
+    pub(super) async fn check(&self) -> Result<(), Failure> {
+        let warnings = self.check_requirements().await?;
+        self.check_empty(&Checkpoint::new(Client::new(self.global)))
+            .await?;
+        let (mut link, Start::Snapshot(mut position) | Start::Stream(mut position)) =
+            Link::open(self.address, None).map_err(|it| self.address.attribute(it))?;
+        let events = read::spawn(WHOLE_INPUT, move |each| {
+            link.read_snapshot(&mut position, each)
+        });
+        let progress = Progress::new(None);
+        let mut checked = CheckReport::read(
+            events.map_err(|it| Failure::Refused(it.to_string()))?,
+            &progress,
+        )
+        .await;
+        progress.finish();
+        checked.warnings.extend(warnings);
+        warn(&checked.warnings);
+        checked.conclude(self.global.output())
+    }
+
+    /// Reports what would otherwise fail only after the snapshot. Returns warnings.
+    async fn check_requirements(&self) -> Result<Vec<String>, Failure> {
+        if self.address.database.is_some() {
+            return Err(Failure::Refused(
+                "--follow moves a whole server; remove the database from the URL".to_owned(),
+            ));
+        }
+        if self.global.cluster_version().await? < REPLAY_FROM {
+            return Err(Failure::Refused(format!(
+                "--follow needs cluster version {REPLAY_FROM}; see `tinykv-ctl status`"
+            )));
+        }
+        Connection::open(self.address)
+            .and_then(|mut it| {
+                requirements::check(&mut it).and_then(|()| survey::warnings(&mut it))
+            })
+            .map_err(|it| self.address.attribute(it))
+    }
+
+    async fn check_empty(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
+        if !self.replaces && checkpoint.has_keys().await? {
+            return Err(Failure::Refused(format!(
+                "the cluster has keys, and a new move needs an empty one\n{START_OVER}"
+            )));
+        }
         Ok(())
     }
 
@@ -179,15 +226,8 @@ impl Follow<'_> {
         client: &Client,
         produce: impl FnOnce(RecordSink<'_>) -> Outcome + Send + 'static,
     ) -> Result<(), Failure> {
-        let options = ReaderOptions {
-            skip: 0,
-            resumes_after: 0,
-            continues_on_error: false,
-            is_transactional: false,
-            forms_runs: false,
-        };
         let batches =
-            read::spawn(options, produce).map_err(|it| Failure::Refused(it.to_string()))?;
+            read::spawn(WHOLE_INPUT, produce).map_err(|it| Failure::Refused(it.to_string()))?;
         let mut import = Importer {
             target: Target::Raw(client.clone(), load::Uploads::default()),
             input: Outcome::default(),

@@ -146,6 +146,21 @@ impl FunctionStore {
     }
 }
 
+/// Returns the libraries that a cluster without any would refuse, with their errors. This runs their code.
+pub fn find_refused(texts: &[Bytes]) -> Vec<(&Bytes, Reply)> {
+    let (mut libraries, mut refused) = (Libraries::default(), Vec::new());
+    for text in texts {
+        match libraries.execute(
+            &["FUNCTION".into(), "LOAD".into(), text.clone()],
+            tinykv_lua::load_library,
+        ) {
+            Ok((_, more)) => libraries = more,
+            Err(error) => refused.push((text, error)),
+        }
+    }
+    refused
+}
+
 /// Returns the raw keys of the record and of its checksum. A restore writes them in this order.
 pub(crate) fn keys() -> [Bytes; 2] {
     ["code", "sum"].map(|name| [Database::FUNCTIONS, name.as_bytes()].concat().into())

@@ -17,7 +17,7 @@ const COMMANDS: [&str; 6] = [
 ];
 
 /// Fails with the first reason.
-pub(crate) fn check(connection: &mut Connection) -> Result<(), Failure> {
+pub(super) fn check(connection: &mut Connection) -> Result<(), Failure> {
     let info = connection.info("default")?;
     if info.field("cluster_enabled") == Some("1") {
         return refuse("it is one node of a cluster; import from each primary without --follow");

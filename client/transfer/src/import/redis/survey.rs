@@ -33,6 +33,9 @@ pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failu
     {
         warnings.push("the server has `client-output-buffer-limit normal`, and disconnects an import whose values exceed it".to_owned());
     }
+    if let Reply::Error(_) = connection.call(&[b"COMMAND", b"INFO", b"get"])? {
+        warnings.push("the server refuses COMMAND, so --follow stops at the first write that is renamed or that TinyKV lacks".to_owned());
+    }
     let modules = connection
         .call(&[b"MODULE", b"LIST"])?
         .array()
@@ -66,7 +69,7 @@ pub(super) fn read_libraries(
     connection: &mut Connection,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    // Both came with Redis 7.0, but `FUNCTION` is often renamed.
+    // `FUNCTION` may have been renamed.
     let has_functions = connection.has_command(b"FCALL")?;
     match connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])? {
         Reply::Error(error) if error.contains("unknown command") && !has_functions => {}
