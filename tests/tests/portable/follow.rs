@@ -21,7 +21,7 @@ const WRITES: &str = "INCR k#;APPEND k# #;SET k# # EX 9000;SETBIT k# # 1;INCRBYF
     EVAL redis.call('INCR','k#')redis.call('RPUSH','l#',redis.call('TIME')[2]) 0";
 
 /// A program whose output is read by lines, and which is killed when it is dropped.
-struct Process {
+pub(super) struct Process {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
@@ -40,7 +40,7 @@ impl Process {
     }
 
     /// Starts an importer, and waits until it is past the snapshot.
-    fn follow(cluster: &Cluster, line: &str) -> Process {
+    pub(super) fn follow(cluster: &Cluster, line: &str) -> Process {
         let mut command = Command::new(cluster.binary());
         command.args([
             "-u",
@@ -55,7 +55,7 @@ impl Process {
         importer
     }
 
-    fn wait_for(&mut self, text: &str) {
+    pub(super) fn wait_for(&mut self, text: &str) {
         let is_found = self.lines.any(|line| line.expect("text").contains(text));
         assert!(is_found, "no `{text}`: {}", self.errors());
     }
@@ -71,7 +71,7 @@ impl Process {
         text
     }
 
-    fn assert_exit(mut self, code: i32, sentence: &str) {
+    pub(super) fn assert_exit(mut self, code: i32, sentence: &str) {
         drop(self.child.stdin.take());
         self.lines.by_ref().for_each(drop);
         let (errors, status) = (self.errors(), self.child.wait().expect("our child"));
@@ -82,7 +82,7 @@ impl Process {
     }
 
     /// Presses Ctrl-C, and expects the move to complete with this warning.
-    fn complete(mut self, warning: &str) {
+    pub(super) fn complete(mut self, warning: &str) {
         // SAFETY: the id is that of a child that has not been waited for.
         assert_eq!(
             unsafe { libc::kill(self.child.id().cast_signed(), libc::SIGINT) },
@@ -101,7 +101,20 @@ impl Drop for Process {
 
 /// Starts a server without a password, which sends its snapshot at once.
 fn source(program: &str, cluster: &Cluster) -> Option<(Server, Connection, String)> {
-    let (server, mut connection, address) = Server::start(program, cluster)?;
+    source_with(program, cluster, "")
+}
+
+/// Like [`source`], with further arguments.
+pub(super) fn source_with(
+    program: &str,
+    cluster: &Cluster,
+    arguments: &str,
+) -> Option<(Server, Connection, String)> {
+    let (server, mut connection, address) = Server::start_with(
+        program,
+        cluster,
+        &Vec::from_iter(arguments.split_whitespace()),
+    )?;
     run(
         &mut connection,
         "ACL SETUSER default nopass; CONFIG SET repl-diskless-sync-delay 0; CONFIG SET repl-backlog-size 64mb",
@@ -109,7 +122,7 @@ fn source(program: &str, cluster: &Cluster) -> Option<(Server, Connection, Strin
     Some((server, connection, address))
 }
 
-fn write_randomly(connection: &mut Connection, random: &mut Prng, count: usize) {
+pub(super) fn write_randomly(connection: &mut Connection, random: &mut Prng, count: usize) {
     let templates = Vec::from_iter(WRITES.split(';'));
     for _ in 0..count {
         let line = random
@@ -129,7 +142,7 @@ fn write_randomly(connection: &mut Connection, random: &mut Prng, count: usize) 
     }
 }
 
-fn texts(answer: &Answer) -> Vec<String> {
+pub(super) fn texts(answer: &Answer) -> Vec<String> {
     match answer {
         Answer::Array(items) => items.iter().flat_map(texts).collect(),
         Answer::Bulk(bytes) => vec![bytes.escape_ascii().to_string()],
@@ -178,7 +191,7 @@ fn everything(connection: &mut Connection) -> BTreeMap<String, Vec<String>> {
     all
 }
 
-fn assert_equal(one: &mut Connection, other: &mut Connection) {
+pub(super) fn assert_equal(one: &mut Connection, other: &mut Connection) {
     let (one, other) = (everything(one), everything(other));
     for key in one.keys().chain(other.keys()) {
         assert_eq!(one.get(key), other.get(key), "{key}");

@@ -13,10 +13,20 @@ pub(super) struct Server(Child);
 impl Server {
     /// Returns the server, a connection and the address, or `None` if the program is missing.
     pub(super) fn start(program: &str, cluster: &Cluster) -> Option<(Server, Connection, String)> {
+        Server::start_with(program, cluster, &[])
+    }
+
+    /// Like [`Server::start`], with further arguments.
+    pub(super) fn start_with(
+        program: &str,
+        cluster: &Cluster,
+        arguments: &[&str],
+    ) -> Option<(Server, Connection, String)> {
         let port = free_ports(1).expect("a port")[0].to_string();
         let process = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port, "--save", ""])
             .args(["--requirepass", "se/cret", "--databases", "17"])
+            .args(arguments)
             .current_dir(cluster.log_dir())
             .stdout(Stdio::null())
             .spawn();
