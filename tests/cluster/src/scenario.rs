@@ -35,7 +35,9 @@ pub use overload::{CallKind, OverloadReport, Rates, overload};
 pub use packages::{PackagesReport, packages};
 pub use placement::{PlacementReport, placement};
 pub use power::{PowerReport, power};
-pub use reconnect::{Application, Outage, ReconnectReport, agreed_primary, reconnect};
+pub use reconnect::{
+    Application, Outage, ReconnectReport, agreed_primary, reconnect, start_with_discovery,
+};
 pub use restarts::{RestartsReport, restart_with_new_ip, restarts};
 pub use rolling::{RollingReport, rolling};
 pub use slow_readers::{SlowReadersReport, slow_readers};

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tempfile::NamedTempFile;
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use super::{JobQueue, start, stop};
 use crate::health::wait_until_healthy;
 use crate::resp::{Answer, Connection};
-use crate::{Cluster, Node};
+use crate::{Cluster, Node, free_ports};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,6 +36,12 @@ pub enum Application {
     Ioredis,
     /// Writes and reads of redis-py in cluster mode
     RedisPy,
+    /// Writes and reads of phpredis in cluster mode
+    Php,
+    /// Writes and reads of redis-rb with Sentinel
+    Ruby,
+    /// Writes and reads of redis-rb in cluster mode
+    RubyCluster,
 }
 
 /// A failure of the primary.
@@ -61,6 +67,13 @@ pub struct ReconnectReport {
     pub pause_ms: u64,
 }
 
+impl Application {
+    /// Returns whether the client leaves a store that accepts connections and does not answer.
+    fn leaves_silent_store(self) -> bool {
+        !matches!(self, Application::Php | Application::RubyCluster)
+    }
+}
+
 /// A running application. Dropping it kills the program.
 struct Program {
     application: Application,
@@ -77,9 +90,7 @@ pub async fn reconnect(
     applications: &[Application],
     outages: &[Outage],
 ) -> Result<Vec<ReconnectReport>, String> {
-    let planned = Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?;
-    let mut cluster = start(planned.with_store_arguments(&["--resp-cluster=on"])).await?;
-    agreed_primary(cluster.resp()).await?;
+    let (mut cluster, _) = start_with_discovery(binary, &["--resp-cluster=on"]).await?;
     let timeout_s = if outages.contains(&Outage::Silence) {
         3
     } else {
@@ -95,6 +106,35 @@ pub async fn reconnect(
         reports.extend(round.map_err(|it| format!("{outage:?}: {it}\n{}", cluster.logs()))?);
     }
     Ok(reports)
+}
+
+/// Starts three stores with discovery ports and these arguments. Returns the ports once each store knows the others.
+///
+/// # Errors
+/// The cluster does not start.
+pub async fn start_with_discovery(
+    binary: &Path,
+    arguments: &[&str],
+) -> Result<(Cluster, Vec<u16>), String> {
+    let mut planned = Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?;
+    let ports = free_ports(3).map_err(|error| error.to_string())?;
+    for (store, port) in ports.iter().enumerate() {
+        planned.add_arguments(
+            Node::Store(store),
+            &[&format!("--resp-discovery-port={port}")],
+        );
+    }
+    let cluster = start(planned.with_store_arguments(arguments)).await?;
+    for address in cluster.resp() {
+        let ask = || Connection::open(address)?.call(&["SENTINEL", "sentinels", "mymaster"]);
+        let knows_all =
+            || matches!(ask(), Ok(Answer::Array(others)) if others.len() == 2).then_some(());
+        poll(knows_all)
+            .await
+            .ok_or_else(|| format!("{address} does not list the other stores"))?;
+    }
+    agreed_primary(cluster.resp()).await?;
+    Ok((cluster, ports))
 }
 
 /// Waits until the Redis ports all name the same one of them, and returns its index.
@@ -133,6 +173,9 @@ async fn run_round(
     }
     let mut reports = Vec::new();
     for (program, mark) in programs.iter().zip(marks) {
+        if outage == Outage::Silence && !program.application.leaves_silent_store() {
+            continue;
+        }
         program.until_working().await?;
         let completed = program.events("completed").split_off(mark);
         if outage == Outage::Stop {
@@ -166,6 +209,19 @@ impl Program {
             }
             Application::Celery | Application::RedisPy => {
                 JobQueue::Celery.interpreter(include_str!("reconnect/applications.py"))
+            }
+            Application::Php => {
+                let mut php = Command::new("php");
+                php.args([
+                    "-r",
+                    include_str!("reconnect/application.php").trim_start_matches("<?php"),
+                ]);
+                php
+            }
+            Application::Ruby | Application::RubyCluster => {
+                let mut ruby = Command::new("ruby");
+                ruby.args(["-e", include_str!("reconnect/applications.rb")]);
+                ruby
             }
         };
         let output = tempfile::Builder::new().append(true).tempfile()?;

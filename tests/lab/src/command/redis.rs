@@ -54,7 +54,7 @@ enum Scenario {
     /// Measure the pauses of Sentinel and cluster-mode clients whose store is stopped, killed and silenced
     Failover {
         /// The applications to run
-        #[arg(value_enum, default_values = ["bullmq", "celery", "ioredis", "redis-py"])]
+        #[arg(value_enum, default_values = ["bullmq", "celery", "ioredis", "redis-py", "php", "ruby", "ruby-cluster"])]
         applications: Vec<Application>,
         /// Number of times that each failure happens
         #[arg(long, default_value_t = 3)]
@@ -110,10 +110,21 @@ async fn run(args: Args) -> Result<(), String> {
             rounds,
         } => {
             let outages = [Outage::Stop, Outage::Kill, Outage::Silence].repeat(rounds);
-            for report in scenario::reconnect(&binary, &applications, &outages).await? {
-                program::report_results("redis_failover", &report, ledger)?;
+            let reports = scenario::reconnect(&binary, &applications, &outages).await?;
+            for report in &reports {
+                program::report_results("redis_failover", report, ledger)?;
             }
-            Ok(())
+            let limit_ms = |outage| {
+                if outage == Outage::Silence {
+                    25_000
+                } else {
+                    20_000
+                }
+            };
+            program::require(
+                reports.iter().all(|it| it.pause_ms <= limit_ms(it.outage)),
+                "each client works within 20 s of a stop or a kill, and within 25 s of silence",
+            )
         }
         Scenario::Transactions { seconds } => {
             let lasts = Duration::from_secs(seconds);

@@ -35,7 +35,8 @@ def celery():
     app.conf.broker_transport_options = {
         "master_name": "mymaster",
         "socket_timeout": timeout,
-        "sentinel_kwargs": {"socket_timeout": timeout / 3},
+        "health_check_interval": timeout,
+        "sentinel_kwargs": {"socket_timeout": timeout / 6},
     }
 
     room = multiprocessing.Semaphore(BACKLOG_MAX)
