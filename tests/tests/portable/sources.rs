@@ -113,7 +113,8 @@ fn a_server_with_tls_gets_a_certificate() {
     cluster.ctl_ok(&["cert", "init", "--host", "127.0.0.1"]);
     let port = free_ports(1).expect("a port")[0];
     let settings = format!(
-        "--tls-port {port} --tls-ca-cert-file certs/ca.crt --tls-cert-file certs/process.crt --tls-key-file certs/process.key"
+        "--tls-port {port} --tls-ca-cert-file certs/ca.crt --tls-cert-file \
+         certs/process.crt --tls-key-file certs/process.key"
     );
     let Some((_redis, mut redis, _)) = source_with("redis-server", &cluster, &settings) else {
         return;

@@ -29,7 +29,8 @@ const UNAVAILABLE: [&str; 5] = [
     "BUSY",
 ];
 
-const TLS_ADVICE: &str = "--redis-ca names the server's authority; a server with `tls-auth-clients yes` needs --redis-cert and --redis-key";
+const TLS_ADVICE: &str = "--redis-ca names the server's authority; a server with `tls-auth-clients \
+     yes` needs --redis-cert and --redis-key";
 
 /// The description of [`Reply::TooLong`].
 pub(crate) const TOO_LONG: &str = "a value is longer than 8 MiB";

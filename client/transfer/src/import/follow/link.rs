@@ -34,7 +34,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum length of the line before a snapshot.
 const HEADER_BYTES_MAX: u64 = 1024;
 
-const DROPPED_ADVICE: &str = "Redis's log has the reason, such as `client-output-buffer-limit replica` or a snapshot that failed";
+const DROPPED_ADVICE: &str = "Redis's log has the reason, such as `client-output-buffer-limit \
+     replica` or a snapshot that failed";
 
 /// The stream of a server that has accepted the replica.
 pub(super) struct Link {

@@ -147,8 +147,12 @@ impl Status {
             State::InSync => {
                 "in sync, and nothing writes to Redis; to switch, press Ctrl-C".to_owned()
             }
-            State::Complete if position.has_skipped => "complete, without the data of modules or the ids of producers; switch only if no application needs them".to_owned(),
-State::Complete => {
+            State::Complete if position.has_skipped => {
+                "complete, without the data of modules or the ids of \
+                 producers; switch only if no application needs them"
+                    .to_owned()
+            }
+            State::Complete => {
                 "complete: the cluster has all of Redis's writes, and it is safe to switch"
                     .to_owned()
             }

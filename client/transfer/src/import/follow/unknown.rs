@@ -55,7 +55,8 @@ impl UnknownCommands {
         if is_new {
             let name = name.escape_ascii();
             warn(&[format!(
-                "Redis has replicated {name}, which TinyKV lacks. Its keys are copied, but a client that sends it will fail after the switch"
+                "Redis has replicated {name}, which TinyKV lacks. Its keys are \
+                 copied, but a client that sends it will fail after the switch"
             )]);
         }
         Ok(Ok(Action::Copy(
@@ -71,6 +72,10 @@ fn standard_name(connection: &mut Connection, given: &[u8]) -> Result<Bytes, Fai
     let reply = connection.call(&[b"COMMAND", b"INFO", given])?;
     match reply.tuple().and_then(|[it]| it.array()).as_deref() {
         Ok([Reply::String(name), ..]) => Ok(name.to_ascii_uppercase().into()),
-        _ => Err(Failure::Refused("it has replicated a command that TinyKV lacks, and does not describe it; allow COMMAND".to_owned())),
+        _ => Err(Failure::Refused(
+            "it has replicated a command that TinyKV lacks, \
+             and does not describe it; allow COMMAND"
+                .to_owned(),
+        )),
     }
 }

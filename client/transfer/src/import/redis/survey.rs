@@ -31,10 +31,18 @@ pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failu
         .setting("client-output-buffer-limit")?
         .is_some_and(|it| it.starts_with("normal ") && !it.starts_with("normal 0 0 "))
     {
-        warnings.push("the server has `client-output-buffer-limit normal`, and disconnects an import whose values exceed it".to_owned());
+        warnings.push(
+            "the server has `client-output-buffer-limit normal`, \
+             and disconnects an import whose values exceed it"
+                .to_owned(),
+        );
     }
     if let Reply::Error(_) = connection.call(&[b"COMMAND", b"INFO", b"get"])? {
-        warnings.push("the server refuses COMMAND, so --follow stops at the first write that is renamed or that TinyKV lacks".to_owned());
+        warnings.push(
+            "the server refuses COMMAND, so --follow stops at the \
+             first write that is renamed or that TinyKV lacks"
+                .to_owned(),
+        );
     }
     let modules = connection
         .call(&[b"MODULE", b"LIST"])?
