@@ -99,3 +99,6 @@ pub const COPIED_TABLES_FROM: u32 = 8;
 
 /// Large values that the engine stores beside its tree.
 pub const VALUE_FILES_FROM: u32 = 8;
+
+/// Encrypted backups. An older store would write plain files.
+pub const ENCRYPTION_FROM: u32 = 8;

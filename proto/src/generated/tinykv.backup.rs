@@ -66,6 +66,9 @@ pub struct File {
     /// The sum of the hashes of all pairs, modulo 2^64.
     #[prost(uint64, tag = "8")]
     pub checksum: u64,
+    /// The id of the key that encrypts the file; 0: none. From format 4.
+    #[prost(fixed64, tag = "9")]
+    pub key_id: u64,
 }
 /// Stored: the contents of a file.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -111,6 +114,9 @@ pub struct StartRequest {
     /// Leaves out the keys that have no region, no majority or no good replica.
     #[prost(bool, tag = "16")]
     pub skips_unavailable: bool,
+    /// The id of a key that the store must have; 0: none.
+    #[prost(fixed64, tag = "17")]
+    pub key_id: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}

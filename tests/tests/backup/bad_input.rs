@@ -63,7 +63,7 @@ async fn invalid_locations_and_damaged_backups_are_refused() {
 
     let manifest = files(&cluster, "b/backups").remove(1);
     for (contents, sentence) in [
-        ("tinykv backup 4\n", "use a newer release"),
+        ("tinykv backup 5\n", "use a newer release"),
         ("", "is damaged"),
     ] {
         fs::write(&manifest, contents).expect("written");

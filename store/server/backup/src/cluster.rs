@@ -11,6 +11,7 @@ use tinykv_client::placement::Link;
 use tinykv_client::retry::Failure;
 use tinykv_client::wire::{Ask, verdict};
 use tinykv_keys::Bounds;
+use tinykv_keys::cluster_version::ENCRYPTION_FROM;
 use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
 use tinykv_proto::placement::{Configuration, ExportConfigurationRequest, OverviewRequest};
@@ -121,8 +122,28 @@ impl Cluster {
         Ok(self.link.call_until_answered(request).await?.configuration)
     }
 
+    /// Fails if the cluster version is below `needed`. `subject` is the plural that needs it.
+    pub(crate) async fn require_version(&self, needed: u32, subject: &str) -> Result<(), Error> {
+        let version = self
+            .link
+            .call_until_answered(OverviewRequest::default())
+            .await?
+            .cluster_version;
+        if version < needed {
+            return Err(Error::Refused(format!(
+                "{subject} need cluster version {needed}, and this cluster has {version}: upgrade \
+                 it, then run `tinykv-ctl config set cluster_version {needed}`"
+            )));
+        }
+        Ok(())
+    }
+
     /// Like `start`, but without retries.
     pub async fn start_once(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
+        if request.key_id != 0 {
+            self.require_version(ENCRYPTION_FROM, "encrypted backups")
+                .await?;
+        }
         let regions = self.refresh().await?;
         let first = regions
             .iter()

@@ -7,7 +7,7 @@ use ring::digest::{SHA256, digest};
 use tinykv_proto::backup::{Block, Blocks, Cursor, Family, File, Pair};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::Error;
+use crate::{Error, Keys};
 
 /// Maximum size of a block, unless it holds a single pair.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -60,15 +60,17 @@ impl Writer {
     }
 
     /// Returns the file's metadata and contents, or `None` if no pairs were added.
-    pub fn finish(mut self, family: Family) -> Option<(File, Bytes)> {
+    pub fn finish(mut self, family: Family, keys: &Keys) -> Option<(File, Bytes)> {
         self.end_block();
+        let contents = keys.encrypt(self.contents.into());
         let file = File {
-            sha256: sha256(&self.contents),
-            size: self.contents.len() as u64,
+            sha256: sha256(&contents),
+            size: contents.len() as u64,
             family: family.into(),
+            key_id: keys.first_id(),
             ..self.file
         };
-        (file.bytes > 0).then(|| (file, self.contents.into()))
+        (file.bytes > 0).then_some((file, contents))
     }
 
     fn end_block(&mut self) {
@@ -80,10 +82,17 @@ impl Writer {
     }
 }
 
-/// Verifies a file and returns its compressed blocks, or `None` if it is damaged.
-pub fn verified_blocks(file: &File, contents: Bytes) -> Option<Vec<Bytes>> {
-    let is_whole = sha256(&contents) == file.sha256;
-    Some(is_whole.then(|| Blocks::decode(contents))?.ok()?.blocks)
+/// Verifies and decrypts a file. Returns its compressed blocks, or `None` if it is damaged.
+pub fn verified_blocks(
+    file: &File,
+    contents: Bytes,
+    keys: &Keys,
+) -> Result<Option<Vec<Bytes>>, Error> {
+    if sha256(&contents) != file.sha256 {
+        return Ok(None);
+    }
+    let text = keys.decrypt(contents, &format!("data/{}", file.sha256))?;
+    Ok(text.and_then(|it| Some(Blocks::decode(it).ok()?.blocks)))
 }
 
 /// Decodes the pairs of a block. Returns `None` if it is damaged.

@@ -11,6 +11,7 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
+use tinykv_keys::cluster_version::ENCRYPTION_FROM;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
 use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
 use tokio::sync::Notify;
@@ -61,6 +62,14 @@ impl Job {
             ));
         }
         let place = Location::open(&request.url)?;
+        place
+            .keys()
+            .require(request.key_id, "the requested backup")?;
+        if !place.keys().is_empty() {
+            cluster
+                .require_version(ENCRYPTION_FROM, "encrypted backups")
+                .await?;
+        }
         let drawn = cluster
             .link
             .call_until_answered(TsoRequest {
@@ -182,7 +191,7 @@ impl Job {
         self.place
             .put(
                 &format!("backups/{}", manifest::id(self.timestamp)),
-                manifest::encode(&whole),
+                manifest::encode(&whole, self.place.keys()),
             )
             .await?;
         let _is_outdated_anyway = self.place.delete(UNFINISHED).await;
@@ -206,9 +215,11 @@ impl Job {
             .flat_map(|it| it.parts)
             .filter(|part| {
                 part.files.iter().all(|file| {
-                    found
-                        .get(&file.sha256)
-                        .is_some_and(|it| it.size == file.size)
+                    // After a rotation, a new backup needs no old key.
+                    file.key_id == self.place.keys().first_id()
+                        && found
+                            .get(&file.sha256)
+                            .is_some_and(|it| it.size == file.size)
                 })
             });
         Ok(parts
@@ -332,6 +343,12 @@ impl Job {
             .export_region(with_long_timeout(request))
             .await;
         let answer = region.check_response::<ExportRegionRequest>(answer)?;
+        for file in answer.part.iter().flat_map(|it| &it.files) {
+            self.place.keys().require(
+                file.key_id,
+                &format!("a file of store {}", region.leader.store_id),
+            )?;
+        }
         let (mut manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
         progress.regions_unchanged += u64::from(answer.part.is_none());
         let part = answer
@@ -357,7 +374,7 @@ impl Job {
     }
 
     async fn save(&self) {
-        let so_far = manifest::encode(&self.manifest.lock());
+        let so_far = manifest::encode(&self.manifest.lock(), self.place.keys());
         if let Err(error) = self.place.put(UNFINISHED, so_far).await {
             tracing::warn!("the progress of the backup is not saved: {error}");
         }

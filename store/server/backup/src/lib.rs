@@ -8,7 +8,7 @@
 //!
 //! | name | contents |
 //! | --- | --- |
-//! | `TINYKV` | the id of the cluster that owns these backups |
+//! | `TINYKV` | the id of the cluster that owns these backups, and whether they are encrypted |
 //! | `data/SHA256` | `Blocks` of `proto/tinykv/backup.proto`; named by the hash of its contents |
 //! | `backups/ID` | the line `tinykv backup FORMAT SHA256`, then a `Manifest` |
 //! | `unfinished` | the same format, for the completed parts of an interrupted backup |
@@ -17,7 +17,8 @@
 //! | `locks/…` | empty; a backup, a restore or a removal is in progress |
 //!
 //! Files contain only users' keys and values and no engine structures, so the engine's formats can
-//! change freely. A backup with collections has format 2, and any other has format 1.
+//! change freely. A backup with collections has format 2, a partial one 3, an
+//! encrypted one 4, and any other 1. Hashes are those of the stored bytes, after encryption.
 //!
 //! # Invariants
 //!
@@ -29,8 +30,8 @@
 //! # Not included
 //!
 //! Backups omit old versions, and have users and settings only on request, in the manifest.
-//! Encryption is left to the storage.
 
+mod encryption;
 mod error;
 pub mod file;
 pub mod manifest;
@@ -53,6 +54,7 @@ mod tests;
 
 pub use cluster::Cluster;
 pub use cluster_snapshot::ClusterSnapshot;
+pub use encryption::{KEY_FILE_VAR, Keys};
 pub use error::Error;
 pub use job::Job;
 pub use location::Location;

@@ -14,9 +14,12 @@ use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt}
 use tinykv_proto::backup::{File, Manifest};
 
 use crate::error::{Error, root_cause};
-use crate::manifest;
+use crate::{KEY_FILE_VAR, Keys, manifest};
 
 const MARKER: &str = "TINYKV";
+
+/// The first word of the marker of an encrypted location.
+const ENCRYPTED: &str = "encrypted ";
 
 /// Maximum size of a file that is read, enough for a manifest of about a million regions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -28,6 +31,7 @@ pub struct Location {
     store: Arc<dyn ObjectStore>,
     /// The directory's path, or `None` for a bucket.
     pub(crate) dir: Option<PathBuf>,
+    keys: Keys,
 }
 
 impl Location {
@@ -67,7 +71,7 @@ impl Location {
         }
     }
 
-    /// Opens a location, reading its credentials without accessing the storage.
+    /// Opens a location, reading its credentials and keys without accessing the storage.
     pub fn open(url: &str) -> Result<Location, Error> {
         let url = Location::parse_url(url)?;
         let (scheme, rest) = url.split_once("://").expect("a URL has a scheme");
@@ -87,6 +91,7 @@ impl Location {
         Ok(Location {
             store: Arc::new(PrefixStore::new(store, path)),
             dir: (scheme == "file").then(|| rest.into()),
+            keys: Keys::from_environment()?,
             url,
         })
     }
@@ -97,6 +102,7 @@ impl Location {
             url: "memory://".to_owned(),
             store: Arc::new(InMemory::new()),
             dir: None,
+            keys: Keys::default(),
         }
     }
 
@@ -105,12 +111,20 @@ impl Location {
         &self.url
     }
 
+    /// Returns the keys with which this process encrypts and decrypts.
+    pub fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
     /// Claims an empty location for a cluster. Fails if it holds anything other than that cluster's
     /// backups.
     pub async fn claim(&self, cluster_id: u64) -> Result<(), Error> {
         let own = format!("backups of cluster {cluster_id}\n");
+        let encrypted = format!("{ENCRYPTED}{own}");
         let other = match self.get(MARKER).await? {
-            Some(marker) if marker == own => return Ok(()),
+            Some(marker) if marker == own || marker == encrypted => {
+                return self.check_encryption().await;
+            }
             Some(_) => "backups of another cluster".to_owned(),
             None => {
                 let found = self
@@ -125,7 +139,8 @@ impl Location {
                     .chain(found.common_prefixes);
                 match names.find(|name| !["", "lost+found"].contains(&name.as_ref())) {
                     Some(name) => format!("`{name}`, which is not a backup"),
-                    None => return self.put(MARKER, own.into()).await,
+                    None if self.keys.is_empty() => return self.put(MARKER, own.into()).await,
+                    None => return self.put(MARKER, encrypted.into()).await,
                 }
             }
         };
@@ -137,7 +152,28 @@ impl Location {
 
     /// Fails if no cluster has claimed the location.
     pub async fn check_claimed(&self) -> Result<(), Error> {
-        self.get(MARKER).await?.map(drop).ok_or_else(|| {
+        self.marker().await.map(drop)
+    }
+
+    /// Fails unless this process encrypts exactly if the location is encrypted. Call it before writing data.
+    pub async fn check_encryption(&self) -> Result<(), Error> {
+        let problem = match (
+            self.marker().await?.starts_with(ENCRYPTED.as_bytes()),
+            self.keys.is_empty(),
+        ) {
+            (true, true) => {
+                format!("is encrypted, and the key is missing: set {KEY_FILE_VAR} for all stores")
+            }
+            (false, false) => {
+                format!("is not encrypted, but {KEY_FILE_VAR} is set: give a new directory")
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::Refused(format!("{} {problem}", self.url)))
+    }
+
+    async fn marker(&self) -> Result<Bytes, Error> {
+        self.get(MARKER).await?.ok_or_else(|| {
             Error::Refused(format!(
                 "{}/{MARKER} is missing: give the URL of `backup create`; all stores and tinykv-ctl must see the same files there",
                 self.url
@@ -207,7 +243,7 @@ impl Location {
     pub(crate) async fn read_manifest(&self, name: &str) -> Result<Option<Manifest>, Error> {
         let stored = self.get(name).await?;
         stored
-            .map(|it| manifest::decode(&it, &format!("{}/{name}", self.url)))
+            .map(|it| manifest::decode(&it, &format!("{}/{name}", self.url), &self.keys))
             .transpose()
     }
 

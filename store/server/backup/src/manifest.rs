@@ -8,13 +8,16 @@ use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
 use tinykv_proto::backup::{Family, File, Manifest};
 
-use crate::Error;
 use crate::file::sha256;
+use crate::{Error, Keys};
 
 /// The format of a backup with collections.
 const COLLECTIONS_FORMAT: u32 = 2;
-/// The newest format: that of a partial backup, which older releases must not take for a whole one.
-const FORMAT: u32 = 3;
+/// The format of a partial backup, which older releases must not take for a whole one.
+const PARTIAL_FORMAT: u32 = 3;
+
+/// The newest format: that of an encrypted backup.
+const FORMAT: u32 = 4;
 
 /// Returns the id of the backup at `timestamp`, such as `20261225T083420.123Z`. Ids sort by time.
 pub fn id(timestamp: u64) -> String {
@@ -42,25 +45,27 @@ pub fn missing(manifest: &Manifest) -> Vec<Bounds<'_>> {
     )
 }
 
-pub(crate) fn encode(manifest: &Manifest) -> Bytes {
-    let body = manifest.encode_to_vec();
+pub(crate) fn encode(manifest: &Manifest, keys: &Keys) -> Bytes {
+    let body = keys.encrypt(manifest.encode_to_vec().into());
     let has_collections = files(manifest).any(|it| it.family() == Family::Collections);
-    let format = if !missing(manifest).is_empty() {
+    let format = if !keys.is_empty() {
         FORMAT
+    } else if !missing(manifest).is_empty() {
+        PARTIAL_FORMAT
     } else if has_collections {
         COLLECTIONS_FORMAT
     } else {
         1
     };
     [
-        format!("tinykv backup {format} {}\n", sha256(&body)).into_bytes(),
-        body,
+        format!("tinykv backup {format} {}\n", sha256(&body)).as_bytes(),
+        &body,
     ]
     .concat()
     .into()
 }
 
-pub(crate) fn decode(stored: &Bytes, url: &str) -> Result<Manifest, Error> {
+pub(crate) fn decode(stored: &Bytes, url: &str, keys: &Keys) -> Result<Manifest, Error> {
     let damaged = || {
         Error::Refused(format!(
             "{url} is damaged: use another backup, and remove this one with `backup delete`"
@@ -80,7 +85,7 @@ pub(crate) fn decode(stored: &Bytes, url: &str) -> Result<Manifest, Error> {
         .split(' ');
     match words.next().and_then(|format| format.parse().ok()) {
         Some(1..=FORMAT) if words.next() == Some(&sha256(&body)) => {
-            Manifest::decode(body).map_err(|_| damaged())
+            Manifest::decode(keys.decrypt(body, url)?.ok_or_else(damaged)?).map_err(|_| damaged())
         }
         Some(format) if format > FORMAT => Err(Error::Refused(format!(
             "{url} has format {format}, and this release reads up to {FORMAT}: use a newer release"

@@ -7,15 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_keys::cluster_version::UNITS_FROM;
+use tinykv_keys::cluster_version::{ENCRYPTION_FROM, UNITS_FROM};
 use tinykv_keys::{Bounds, Database, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
 use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::{
-    AddOperatorRequest, KeepPrefixRequest, OverviewRequest, SplitAtKeys,
-};
+use tinykv_proto::placement::{AddOperatorRequest, KeepPrefixRequest, SplitAtKeys};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, RetryPolicy, no_leader, with_long_timeout, with_retries};
@@ -72,7 +70,16 @@ impl Restore<'_> {
         with_retries(|| self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
         if files.iter().any(|it| it.family() == Family::Collections) {
-            self.check_cluster_version().await?;
+            // An older store would restore them as strings.
+            self.cluster
+                .require_version(UNITS_FROM, "the backup has Redis collections, which")
+                .await?;
+        }
+        if files.iter().any(|it| it.key_id != 0) {
+            // An older store would take the files for damaged.
+            self.cluster
+                .require_version(ENCRYPTION_FROM, "encrypted backups")
+                .await?;
         }
         if pass != Pass::Compare {
             self.split().await?;
@@ -156,21 +163,6 @@ impl Restore<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Checks that all stores know collections. An older store would restore them as strings.
-    async fn check_cluster_version(&self) -> Result<(), Error> {
-        let overview = self
-            .cluster
-            .link
-            .call_until_answered(OverviewRequest::default());
-        match overview.await?.cluster_version {
-            UNITS_FROM.. => Ok(()),
-            version => Err(Error::Refused(format!(
-                "the backup has Redis collections, which need cluster version {UNITS_FROM}, and this cluster \
-                 has {version}: upgrade it, then run `tinykv-ctl config set cluster_version {UNITS_FROM}`"
-            ))),
-        }
     }
 
     /// Processes a file from the cursor to the end of its region.

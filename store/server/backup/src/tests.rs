@@ -8,7 +8,7 @@ use tinykv_keys::Bounds;
 use tinykv_proto::backup::{Family, Manifest, Pair, Part};
 
 use crate::lock::Holder;
-use crate::{Location, Removal, file, manifest};
+use crate::{Keys, Location, Removal, file, manifest};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
@@ -17,14 +17,16 @@ proptest! {
     fn files_and_manifests_round_trip_and_detect_corruption(
         pairs in btree_map(vec(any::<u8>(), 1..9), (prop_oneof![0..9_usize, 0..700_000_usize], any::<u64>()), 1..12),
         at: usize,
+        is_encrypted: bool,
         flip in 1..=u8::MAX,
     ) {
         let pair = |(key, (len, expires_at_ms))| Pair { key: Bytes::from(key), value: vec![7; len].into(), expires_at_ms, offset: 0 };
         let pairs: Vec<Pair> = pairs.into_iter().map(pair).collect();
+        let keys = &if is_encrypted { Keys::parse(&"7".repeat(64)).expect("a key") } else { Keys::default() };
         let mut writer = file::Writer::default();
         pairs.iter().for_each(|pair| writer.add(pair.clone()));
-        let (described, contents) = writer.finish(Family::Raw).expect("it has pairs");
-        let blocks = file::verified_blocks(&described, contents.clone()).expect("whole");
+        let (described, contents) = writer.finish(Family::Raw, keys).expect("it has pairs");
+        let blocks = file::verified_blocks(&described, contents.clone(), keys).expect("its key").expect("whole");
         prop_assert!(blocks.iter().flat_map(|it| file::decode_pairs(it).expect("whole")).eq(pairs));
 
         let spoiled = |whole: &Bytes| {
@@ -32,12 +34,12 @@ proptest! {
             flipped[at % whole.len()] ^= flip;
             [flipped.into(), whole.slice(..at % whole.len())]
         };
-        prop_assert_eq!(spoiled(&contents).map(|it| file::verified_blocks(&described, it)), [None, None]);
+        prop_assert_eq!(spoiled(&contents).map(|it| file::verified_blocks(&described, it, keys)), [Ok(None), Ok(None)]);
         let parts = vec![Part { files: vec![described], ..Part::default() }];
         let whole = Manifest { parts, ..Manifest::default() };
-        let stored = manifest::encode(&whole);
-        prop_assert_eq!(manifest::decode(&stored, ""), Ok(whole));
-        prop_assert!(spoiled(&stored).iter().all(|it| manifest::decode(it, "").is_err()));
+        let stored = manifest::encode(&whole, keys);
+        prop_assert_eq!(manifest::decode(&stored, "", keys), Ok(whole));
+        prop_assert!(spoiled(&stored).iter().all(|it| manifest::decode(it, "", keys).is_err()));
     }
 
     #[test]

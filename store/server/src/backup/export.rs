@@ -67,7 +67,7 @@ impl BackupService {
     ) -> Result<ExportRegionResponse, ServeError> {
         let platform = self.shared.platform.as_ref();
         let place = platform.backup_place(&request.url)?;
-        place.check_claimed().await?;
+        place.check_encryption().await?;
         let bounds = space::bounds(&source.region)
             .intersection(&Bounds::new(&request.start_key, &request.end_key));
         let (start_key, end_key) = (bounds.start.to_vec().into(), bounds.end.to_vec().into());
@@ -98,11 +98,11 @@ impl BackupService {
                 continue;
             };
             while !pairs.is_finished() {
-                let begun = platform.now();
+                let (begun, keys) = (platform.now(), place.keys().clone());
                 let turn = move || {
                     pairs.export_batch(&mut writer)?;
                     let full = (writer.is_full() || pairs.is_finished()).then(|| take(&mut writer));
-                    Ok((pairs, writer, full.and_then(|it| it.finish(family))))
+                    Ok((pairs, writer, full.and_then(|it| it.finish(family, &keys))))
                 };
                 let finished;
                 (pairs, writer, finished) = self.on_pool(turn).await?;

@@ -84,6 +84,7 @@ impl Backups {
                     url: schedule.url,
                     is_one_moment: schedule.is_one_moment,
                     only_checks: false,
+                    key_id: 0,
                     with_users: schedule.with_users,
                     with_settings: schedule.with_settings,
                 };

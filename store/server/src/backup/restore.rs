@@ -99,8 +99,8 @@ impl BackupService {
             Family::KeyspaceRaw => Space::Keyspace,
         };
         let contents = place.read_file(&described).await?;
-        let same = described.clone();
-        let blocks = self.on_pool(move || Ok(file::verified_blocks(&same, contents)));
+        let (same, keys) = (described.clone(), place.keys().clone());
+        let blocks = self.on_pool(move || Ok(file::verified_blocks(&same, contents, &keys)?));
         let Some(blocks) = blocks.await? else {
             return Err(place.mark_damaged(&described).await.into());
         };

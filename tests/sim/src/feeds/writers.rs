@@ -191,10 +191,13 @@ impl Feeds {
                 ..Default::default()
             });
         }
-        let written = writer.finish(match family {
-            Family::Raw => backup::Family::Raw,
-            Family::Transactional => backup::Family::Transactional,
-        });
+        let written = writer.finish(
+            match family {
+                Family::Raw => backup::Family::Raw,
+                Family::Transactional => backup::Family::Transactional,
+            },
+            place.keys(),
+        );
         let (file, contents) = written.expect("it has a key");
         place
             .write_file(&file, contents)

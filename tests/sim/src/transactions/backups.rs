@@ -103,7 +103,10 @@ impl Backups {
                 .read_file(described)
                 .await
                 .expect("it was written");
-            for block in file::verified_blocks(described, contents).expect("it is whole") {
+            for block in file::verified_blocks(described, contents, self.place.keys())
+                .expect("it is plain")
+                .expect("it is whole")
+            {
                 let pairs = file::decode_pairs(&block).expect("it is whole");
                 values.extend(
                     pairs

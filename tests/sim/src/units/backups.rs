@@ -51,7 +51,9 @@ impl Application {
         let mut holder = None;
         for described in &part.files {
             let bytes = place.read_file(described).await.expect("it was written");
-            let blocks = file::verified_blocks(described, bytes).expect("it is whole");
+            let blocks = file::verified_blocks(described, bytes, place.keys())
+                .expect("it is plain")
+                .expect("it is whole");
             for pair in blocks
                 .iter()
                 .flat_map(|it| file::decode_pairs(it).expect("it is whole"))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tinykv_backup::{Cluster, Error, Location};
+use tinykv_backup::{Cluster, Error, Keys, Location};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_size};
@@ -72,6 +72,7 @@ impl Create {
             with_users: self.parts.with_users,
             with_settings: self.parts.with_settings,
             only_checks: false,
+            key_id: Keys::from_environment()?.first_id(),
             skips_unavailable: self.skip_unavailable,
         };
         let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
@@ -187,6 +188,7 @@ async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     let request = StartRequest {
         url: url.to_owned(),
         only_checks: true,
+        key_id: Keys::from_environment()?.first_id(),
         ..StartRequest::default()
     };
     match cluster.start_once(&request).await {
