@@ -102,3 +102,6 @@ pub const VALUE_FILES_FROM: u32 = 8;
 
 /// Encrypted backups. An older store would write plain files.
 pub const ENCRYPTION_FROM: u32 = 8;
+
+/// Archives and standby clusters.
+pub const ARCHIVES_FROM: u32 = 8;

@@ -6,6 +6,7 @@
 //! it, that is, when an expiring value is read or written. Regions without expiring values
 //! therefore never rewrite it.
 
+mod archive;
 mod draft;
 mod effects;
 mod ingest;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::Shorthand;
+use tinykv_command::archive::Mode;
 use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_command::{Command, Operation, Reply, Swap, Write};
 use tinykv_keys::engine::{self, Kind};
@@ -116,6 +118,7 @@ impl StateMachine for StoreMachine {
                 effects::check(region, garbage.iter().map(|it| &it.key))
             }
             Operation::Journal(command) => journal::check(region, command),
+            Operation::Archive(command) => archive::check(region, command),
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
             Operation::Ingest(tables) | Operation::IngestNew(tables) => {
@@ -154,9 +157,17 @@ impl StateMachine for StoreMachine {
         !tinykv_keys::is_bootstrap_edge(border)
     }
 
-    /// Excludes obsolete records, because compactions drop them at different times on each replica.
+    fn may_merge(target: &[u8], source: &[u8]) -> bool {
+        let [target, source] =
+            [target, source].map(|it| MachineState::decode(it).unwrap_or_default().archive);
+        archive::may_merge(target, source)
+    }
+
+    /// Excludes obsolete records, because compactions drop them at different times on each replica. A
+    /// command may copy or remove those that remain, so the records for an archive may differ too.
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
-        !is_obsolete(key, value, || MachineState::decode(&state.machine).ok())
+        !crate::archive::is_record(key)
+            && !is_obsolete(key, value, || MachineState::decode(&state.machine).ok())
     }
 
     /// Combines both states so that no decision of either region is undone. An undecodable state is
@@ -188,21 +199,44 @@ impl StateMachine for StoreMachine {
         context: &mut ApplyContext<'_>,
     ) -> Result<Reply, NeedsKeys> {
         let state = load_state(context);
-        if !state.has_journal() {
+        if !state.has_journal() && state.archive.mode == Mode::Off
+            || matches!(command.operation, Operation::Archive(_))
+        {
             return execute(region, entry, command, &state, context);
         }
-        let events = journal::Events::of(region, &command.operation, context)?;
-        // A locked key was read earlier, so the present time says nothing about its previous value.
-        let was_locked = matches!(command.operation, Operation::Locking(_));
-        let reply = execute(region, entry, command, &state, context)?;
-        let time = if was_locked {
-            PlacementTime(0)
+        if state.is_closed() {
+            return Ok(Reply::Closed);
+        }
+        let reply = if state.has_journal() {
+            execute_watched(region, entry, command, &state, context)?
         } else {
-            region_time(context)
+            execute(region, entry, command, &state, context)?
         };
-        journal::record(region, entry, time, &events, context);
+        if state.archive.mode == Mode::Recording {
+            archive::record(region, entry, context);
+        }
         Ok(reply)
     }
+}
+
+fn execute_watched(
+    region: &Region,
+    entry: EntryId,
+    command: Command,
+    state: &MachineState,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let events = journal::Events::of(region, &command.operation, context)?;
+    // A locked key was read earlier, so the present time says nothing about its previous value.
+    let was_locked = matches!(command.operation, Operation::Locking(_));
+    let reply = execute(region, entry, command, state, context)?;
+    let time = if was_locked {
+        PlacementTime(0)
+    } else {
+        region_time(context)
+    };
+    journal::record(region, entry, time, &events, context);
+    Ok(reply)
 }
 
 fn execute(
@@ -270,6 +304,7 @@ fn execute(
         }
         Operation::Effects(effects) => return effects::apply(*effects, now, context),
         Operation::Draft(change) => return draft::apply(*change, now, context),
+        Operation::Archive(command) => return Ok(archive::execute(region, *command, context)),
         Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
         Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
         Operation::Journal(command) => journal::execute(region, entry, &command, now, context),

@@ -91,9 +91,9 @@ pub fn region_range(family: Family, region: &Region) -> Option<KeyRange> {
     })
 }
 
-/// Returns whether an engine key belongs to a journal.
+/// Returns whether an engine key belongs to a journal of watched keys.
 pub fn is_record(engine_key: &[u8]) -> bool {
-    engine_key.first() == Some(&TAG)
+    engine_key.first() == Some(&TAG) && !crate::archive::is_record(engine_key)
 }
 
 /// Returns the engine key of a record.

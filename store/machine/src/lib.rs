@@ -4,7 +4,7 @@
 //! * [`raw`] turns a request on raw keys into a command, and answers raw reads from a snapshot.
 //! * [`mvcc`] answers the reads of MVCC transactions from a snapshot.
 //! * [`batch`] reads several keys for both, from memory and then from disk.
-//! * [`journal`] reads the recorded changes of watched regions.
+//! * [`journal`] reads the recorded changes of watched regions, and [`archive`] those for an archive.
 //! * [`apply`] executes committed commands, under the driver of `tinykv-replica`.
 //!
 //! The crate is pure: it uses no file, thread, clock or randomness, and `.ci/check_workspace.py` checks
@@ -12,6 +12,7 @@
 //! the same log hold the same data.
 
 pub mod apply;
+pub mod archive;
 pub mod batch;
 pub mod journal;
 pub mod limits;

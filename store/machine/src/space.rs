@@ -11,8 +11,8 @@ use tinykv_keys::{Bounds, KeyView, memcomparable};
 use tinykv_raft::GroupId;
 use tinykv_replica::{KeyRange, Region};
 
-use crate::journal;
 use crate::limits::{self, BOUND_BYTES_MAX, RequestError};
+use crate::{archive, journal};
 
 /// Length of a keyspace prefix: `r` and three bytes of keyspace id.
 const PREFIX_LEN: usize = 4;
@@ -164,6 +164,7 @@ pub fn ranges(region: &Region) -> Vec<KeyRange> {
             .into_iter()
             .filter_map(|it| journal::region_range(it, region)),
     );
+    ranges.push(archive::range(&bounds(region)));
     ranges.sort_by(|one, other| one.start.cmp(&other.start));
     ranges
 }

@@ -163,6 +163,15 @@ impl Mutant {
             Mutant::ValidationSkipsRanges => "T5",
             Mutant::ValidationIgnoresLocks => "T5",
             Mutant::ValidationNotRepeated => "T5",
+            Mutant::LateStartAccepted => "B5, B7",
+            Mutant::MergeIgnoresSeries => "B5, B7",
+            Mutant::PagesNotRecorded => "B5",
+            Mutant::BodiesNotRecorded => "B5",
+            Mutant::IngestNotRecorded => "B5",
+            Mutant::ReplayRepeated => "B7",
+            Mutant::ReplayNotClipped => "B7",
+            Mutant::StandbyRunsUpkeep => "B7",
+            Mutant::PromotionKeepsSerial => "B7",
         }
     }
 }

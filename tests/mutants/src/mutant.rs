@@ -379,6 +379,24 @@ pub enum Mutant {
     /// A serializable commit does not repeat its reads after a new timestamp. Readers can also push
     /// its commit, without which it would need no second timestamp.
     ValidationNotRepeated,
+    /// A region enters a series again, or an earlier one, on a late copy of the command.
+    LateStartAccepted,
+    /// Regions merge whatever their modes, and keep the higher series.
+    MergeIgnoresSeries,
+    /// An archive's journal lacks the pages of collections.
+    PagesNotRecorded,
+    /// An archive's journal lacks long transactional values.
+    BodiesNotRecorded,
+    /// An archive's journal lacks ingested tables.
+    IngestNotRecorded,
+    /// A standby applies a segment again. Neither the leader nor apply compares positions.
+    ReplayRepeated,
+    /// A standby region applies the whole of a range delete that exceeds it.
+    ReplayNotClipped,
+    /// A standby sweeps locks and collects pages and versions, like a primary.
+    StandbyRunsUpkeep,
+    /// A promoted region does not adopt the serial of the cut's locks.
+    PromotionKeepsSerial,
 }
 
 impl Mutant {
@@ -555,6 +573,15 @@ impl Mutant {
         Mutant::ValidationSkipsRanges,
         Mutant::ValidationIgnoresLocks,
         Mutant::ValidationNotRepeated,
+        Mutant::LateStartAccepted,
+        Mutant::MergeIgnoresSeries,
+        Mutant::PagesNotRecorded,
+        Mutant::BodiesNotRecorded,
+        Mutant::IngestNotRecorded,
+        Mutant::ReplayRepeated,
+        Mutant::ReplayNotClipped,
+        Mutant::StandbyRunsUpkeep,
+        Mutant::PromotionKeepsSerial,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -50,6 +50,10 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for ObservedMachine<S> {
         S::may_merge_at(border)
     }
 
+    fn may_merge(target: &[u8], source: &[u8]) -> bool {
+        S::may_merge(target, source)
+    }
+
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
         S::is_content(state, key, value)
     }

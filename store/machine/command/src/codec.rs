@@ -26,6 +26,7 @@
 //!          29 drop pages         count:u32 garbage*
 //!          30 journal            (see `journal`)
 //!          31 draft              (see `draft`)
+//!          32 archive            (see `archive`)
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -38,6 +39,7 @@
 //! Integers are little-endian. Decoding slices the input and copies nothing. It never panics and
 //! never allocates more than the length of the input.
 
+mod archive;
 mod draft;
 mod effects;
 mod journal;
@@ -79,6 +81,7 @@ const EFFECTS: u8 = 28;
 const DROP_PAGES: u8 = 29;
 const JOURNAL: u8 = 30;
 const DRAFT: u8 = 31;
+const ARCHIVE: u8 = 32;
 
 /// An error decoding a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -144,6 +147,10 @@ impl Command {
             Operation::Effects(effects) => {
                 out.put_u8(EFFECTS);
                 effects::put(out, effects);
+            }
+            Operation::Archive(command) => {
+                out.put_u8(ARCHIVE);
+                archive::put(out, command);
             }
             Operation::Draft(change) => {
                 out.put_u8(DRAFT);
@@ -235,6 +242,7 @@ impl Command {
                 Operation::Locking(command) => locking::len(command),
                 Operation::Effects(effects) => effects.encoded_len(),
                 Operation::Draft(change) => draft::len(change),
+                Operation::Archive(command) => archive::len(command),
                 Operation::DropPages(list) => {
                     4 + list.iter().map(effects::garbage_len).sum::<usize>()
                 }
@@ -303,6 +311,7 @@ impl Command {
             INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
             EFFECTS => Operation::Effects(Box::new(effects::get(&mut input)?)),
             DRAFT => Operation::Draft(Box::new(draft::get(&mut input)?)),
+            ARCHIVE => Operation::Archive(Box::new(archive::get(&mut input)?)),
             DROP_PAGES => Operation::DropPages(input.list(effects::get_garbage)?),
             JOURNAL => Operation::Journal(Box::new(journal::get(&mut input)?)),
             DESTROY => Operation::Destroy {

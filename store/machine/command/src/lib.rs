@@ -11,6 +11,7 @@
 //! be proposed only once the cluster version allows it, because a store must stop when it
 //! encounters an unknown operation.
 
+pub mod archive;
 pub mod decimal;
 pub mod draft;
 pub mod effects;
@@ -26,12 +27,14 @@ mod shorthand;
 
 use bytes::{Bytes, BytesMut};
 use tinykv_keys::cluster_version::{
-    DRAFTS_FROM, FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM, STEPS_FROM, UNITS_FROM,
+    ARCHIVES_FROM, DRAFTS_FROM, FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM,
+    STEPS_FROM, UNITS_FROM,
 };
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
 use crate::value::{CollectionKind, PlacementTime, ValueError};
+use archive::ArchiveCommand;
 use draft::DraftChange;
 use effects::{Effects, Garbage, Verdict};
 use journal::JournalCommand;
@@ -127,6 +130,8 @@ pub enum Operation {
     Journal(Box<JournalCommand>),
     /// Writes pages of a collection that is being built, and finally its head.
     Draft(Box<DraftChange>),
+    /// Maintains the journal of an archive, or replays an archive.
+    Archive(Box<ArchiveCommand>),
 }
 
 impl Operation {
@@ -181,6 +186,7 @@ impl Operation {
             | Operation::Effects(_)
             | Operation::DropPages(_) => UNITS_FROM,
             Operation::Draft(_) => DRAFTS_FROM,
+            Operation::Archive(_) => ARCHIVES_FROM,
         }
     }
 
@@ -217,6 +223,7 @@ impl Operation {
             | Operation::Effects(_)
             | Operation::DropPages(_)
             | Operation::Journal(_)
+            | Operation::Archive(_)
             | Operation::DropBodies(_) => Vec::new(),
         }
     }
@@ -316,6 +323,8 @@ pub enum Reply {
     Destroyed(Bytes),
     /// A stored value that the command needs cannot be decoded. Nothing was changed.
     Unreadable(ValueError),
+    /// The region is [closed](archive::Mode::is_closed) to clients. Nothing was changed.
+    Closed,
 }
 
 /// The outcome of changing a key's expiry.

@@ -1,5 +1,6 @@
 //! The codec keeps every command, shares its input and survives any input.
 
+mod archive;
 mod effects;
 mod journal;
 
@@ -308,6 +309,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         5 => update(),
         7 => effects::operation(),
         2 => journal::operation(),
+        3 => archive::operation(),
         5 => transaction().prop_map(Operation::Steps),
         9 => percolator().prop_map(Operation::Percolator),
         6 => locking().prop_map(Operation::Locking),
@@ -429,7 +431,15 @@ fn decode_errors_identify_newer_formats_and_corruption() {
 }
 
 /// The last kind of operation that each cluster version added, by its number in the encoding.
-const LAST_KINDS: [(u32, u8); 6] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 30), (7, 31)];
+const LAST_KINDS: [(u32, u8); 7] = [
+    (1, 11),
+    (3, 12),
+    (4, 25),
+    (5, 26),
+    (6, 30),
+    (7, 31),
+    (8, 32),
+];
 
 /// The last kind of locking command that each cluster version added.
 const LAST_LOCKING_KINDS: [(u32, u8); 2] = [(4, 5), (6, 10)];

@@ -69,12 +69,7 @@ pub(super) fn execute(
             context.set_machine(state.encode());
         }
         JournalCommand::End(family, renewed) if state.renewed[family as usize] <= renewed => {
-            if let Some(range) = journal::region_range(family, region) {
-                context.delete_range(range);
-            }
-            state.renewed[family as usize] = PlacementTime(0);
-            context.set_machine(state.encode());
-            signal(context, JournalSignal::Ended);
+            end(region, family, context)
         }
         JournalCommand::Trim(ref journal, mark) => context.delete_range(KeyRange {
             start: journal::range(journal).start,
@@ -82,6 +77,24 @@ pub(super) fn execute(
         }),
         JournalCommand::Renew(_) | JournalCommand::End(..) => {}
     }
+}
+
+/// Removes the journals of all watched families.
+pub(super) fn end_all(region: &Region, context: &mut ApplyContext<'_>) {
+    let state = load_state(context);
+    for family in Family::ALL.into_iter().filter(|it| state.is_watched(*it)) {
+        end(region, family, context);
+    }
+}
+
+fn end(region: &Region, family: Family, context: &mut ApplyContext<'_>) {
+    if let Some(range) = journal::region_range(family, region) {
+        context.delete_range(range);
+    }
+    let mut state = load_state(context);
+    state.renewed[family as usize] = PlacementTime(0);
+    context.set_machine(state.encode());
+    signal(context, JournalSignal::Ended);
 }
 
 /// Records the writes of the command that was just executed.

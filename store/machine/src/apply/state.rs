@@ -1,6 +1,7 @@
 //! The state that a region keeps in addition to its data.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tinykv_command::archive::{ArchiveState, Mode, ReplayPosition, Series};
 use tinykv_command::journal::Family;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
@@ -10,12 +11,13 @@ use tinykv_replica::ReadError;
 use tinykv_transaction::Timestamp;
 
 /// The state, other than data, on which a region's decisions depend. It is replicated with the
-/// region. Only `cleared` and `renewed` can decrease: in a merge, and when journals end.
+/// region. The time, the safe point and `locked` never decrease.
 ///
 /// ```text
 /// state = (nothing) | 1 time_ms:u64 | 2 time_ms:u64 safe_point:u64
 ///       | 3 time_ms:u64 safe_point:u64 locked:u64 cleared:u64
 ///       | 4 time_ms:u64 safe_point:u64 locked:u64 cleared:u64 renewed_ms:u64 renewed_ms:u64
+///       | 5 (the numbers of 4) series:u64 mode:u64 replayed:u64
 /// ```
 ///
 /// The shortest form that holds all non-zero fields is written. A region thus writes nothing until
@@ -33,11 +35,13 @@ pub struct MachineState {
     pub cleared: Serial,
     /// For each [`Family`], the time of its journal's last renewal, or zero if it has no journal.
     pub renewed: [PlacementTime; 2],
+    /// The region's part in an archive or a standby.
+    pub archive: ArchiveState,
 }
 
 impl MachineState {
     /// Each format byte, with the number of fields in that format.
-    const FORMATS: [(u8, usize); 4] = [(1, 1), (2, 2), (3, 4), (4, 6)];
+    const FORMATS: [(u8, usize); 5] = [(1, 1), (2, 2), (3, 4), (4, 6), (5, 9)];
 
     /// Decodes the state machine's part of a region's state.
     ///
@@ -48,17 +52,23 @@ impl MachineState {
             return Ok(MachineState::default());
         };
         let (numbers, rest) = numbers.as_chunks::<8>();
-        if !rest.is_empty() || !MachineState::FORMATS.contains(&(*format, numbers.len())) {
+        let number = |at: usize| numbers.get(at).map_or(0, |it| u64::from_le_bytes(*it));
+        let is_whole = rest.is_empty() && MachineState::FORMATS.contains(&(*format, numbers.len()));
+        let Some(mode) = Mode::from_number(number(7)).filter(|_| is_whole) else {
             let problem = "the state of the region's machine is malformed";
             return Err(ReadError(problem.to_owned()));
-        }
-        let number = |at: usize| numbers.get(at).map_or(0, |it| u64::from_le_bytes(*it));
+        };
         Ok(MachineState {
             time: PlacementTime(number(0)),
             safe_point: Timestamp(number(1)),
             locked: Serial(number(2)),
             cleared: Serial(number(3)),
             renewed: [PlacementTime(number(4)), PlacementTime(number(5))],
+            archive: ArchiveState {
+                series: Series(number(6)),
+                mode,
+                replayed: ReplayPosition(number(8)),
+            },
         })
     }
 
@@ -71,6 +81,9 @@ impl MachineState {
             self.cleared.0,
             self.renewed[0].0,
             self.renewed[1].0,
+            self.archive.series.0,
+            self.archive.mode as u64,
+            self.archive.replayed.0,
         ];
         let says_all = |(_, count): &(u8, usize)| numbers[*count..].iter().all(|it| *it == 0);
         let form = MachineState::FORMATS.into_iter().find(says_all);
@@ -87,6 +100,11 @@ impl MachineState {
             Some(Kind::Newest | Kind::Past) => deadline <= self.safe_point.0,
             _ => deadline <= self.time.0,
         }
+    }
+
+    /// Returns whether the region refuses clients and its own background tasks.
+    pub fn is_closed(self) -> bool {
+        self.archive.mode.is_closed() && !planted(Mutant::StandbyRunsUpkeep)
     }
 
     /// Returns whether raw keys of the region may be locked.
@@ -111,6 +129,7 @@ impl MachineState {
             safe_point: self.safe_point.max(other.safe_point),
             locked: self.locked.max(other.locked),
             cleared: self.cleared.min(other.cleared),
+            archive: std::cmp::max_by_key(self.archive, other.archive, |it| it.series),
             renewed: if planted(Mutant::JoinForgetsJournal) {
                 self.renewed
             } else {

@@ -58,6 +58,11 @@ pub trait StateMachine: Sized + Send + 'static {
         true
     }
 
+    /// Returns whether regions with this machine data may be merged.
+    fn may_merge(_target: &[u8], _source: &[u8]) -> bool {
+        true
+    }
+
     /// Returns whether a stored pair must be identical on all replicas. This is false for pairs
     /// that each replica may drop at a different time, such as expired values.
     fn is_content(_state: &RegionState, _key: &[u8], _value: &Bytes) -> bool {

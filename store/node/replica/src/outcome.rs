@@ -238,6 +238,8 @@ pub enum MergeRefusal {
     TargetMerging,
     /// The source is not frozen for this merge.
     NotFrozen,
+    /// The state machine cannot combine the regions' states at present.
+    IncompatibleStates,
 }
 
 /// The reason the outcome of a proposed command is unknown.

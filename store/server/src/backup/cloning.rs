@@ -111,17 +111,16 @@ fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<Region
 
 fn without_journals(machine: Bytes) -> Result<Bytes, ReadError> {
     let state = MachineState::decode(&machine)?;
-    Ok(
-        if state.has_journal() && !planted(Mutant::CloneKeepsJournals) {
-            MachineState {
-                renewed: Default::default(),
-                ..state
-            }
-            .encode()
-        } else {
-            machine
-        },
-    )
+    let cleared = MachineState {
+        renewed: Default::default(),
+        archive: Default::default(),
+        ..state
+    };
+    Ok(if cleared == state || planted(Mutant::CloneKeepsJournals) {
+        machine
+    } else {
+        cleared.encode()
+    })
 }
 
 /// Returns the engine key ranges that hold no data of these regions.

@@ -359,6 +359,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::Percolator(_)
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
+        | Operation::Archive(_)
         | Operation::DropPages(_)
         | Operation::Draft(_)
         | Operation::Journal(_)

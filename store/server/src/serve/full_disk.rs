@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tinykv_command::locking::{Intent, Locking};
 use tinykv_command::steps::{Change, StepList};
-use tinykv_command::{Operation, Percolator, Shorthand, Swap};
+use tinykv_command::{Operation, Percolator, Shorthand, Swap, archive};
 use tinykv_lsm::Lsm;
 use tinykv_replica::StoreId;
 use tinykv_transaction::command::Action;
@@ -105,6 +105,7 @@ pub(super) fn adds_data(operation: &Operation) -> bool {
             !matches!(update, Shorthand::Remove { .. } | Shorthand::Expire { .. })
         }
         Operation::Steps(list) => steps_add_data(list),
+        Operation::Archive(command) => matches!(command.action, archive::Action::Replay { .. }),
         Operation::Percolator(Percolator::Prewrite(prewrite)) => {
             let mut mutations = prewrite.mutations.iter();
             mutations.any(|it| matches!(it.action, Action::Put(_) | Action::Insert(_)))

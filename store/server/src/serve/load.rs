@@ -81,7 +81,7 @@ pub(crate) fn keys_written(operation: &Operation) -> u64 {
         | Operation::DropBodies(_)
         | Operation::DropPages(_)
         | Operation::Journal(_) => 0,
-        Operation::Draft(_) => 1,
+        Operation::Draft(_) | Operation::Archive(_) => 1,
         Operation::Effects(effects) => effects.changes.len(),
         Operation::Locking(Locking::Prepare(locks) | Locking::PrepareAt(_, locks)) => locks.len(),
         Operation::Locking(_) => 0,

@@ -167,6 +167,7 @@ impl Model {
             | Operation::Locking(_)
             | Operation::RaiseSafePoint(_)
             | Operation::DropBodies(_)
+            | Operation::Archive(_)
             | Operation::DropPages(_)
             | Operation::Draft(_)
             | Operation::Journal(_)

@@ -123,13 +123,15 @@ impl<S: StateMachine> Replica<S> {
         let command = match request {
             MergeRequest::Tell => return,
             MergeRequest::Decline => AdminCommand::DeclineMerge { source },
-            MergeRequest::Commit(state) => {
-                let is_it = state.region.id == source && self.check_commit(epoch, &state).is_ok();
-                if !is_it {
-                    return;
+            MergeRequest::Commit(state) if state.region.id != source => return,
+            MergeRequest::Commit(state) => match self.check_commit(epoch, &state) {
+                Ok(()) => AdminCommand::CommitMerge { source: state },
+                // Waiting cannot help, because a frozen source does not change.
+                Err(Refusal::Merge(MergeRefusal::IncompatibleStates)) => {
+                    AdminCommand::DeclineMerge { source }
                 }
-                AdminCommand::CommitMerge { source: state }
-            }
+                Err(_) => return,
+            },
         };
         self.merging.proposed_decision = self.propose_command(epoch, &command, run).ok();
     }
@@ -145,6 +147,13 @@ impl<S: StateMachine> Replica<S> {
         let freeze = source.merges.freeze();
         if freeze.is_none_or(|it| (it.target, it.epoch) != (self.group, epoch)) {
             return Err(Refusal::Merge(MergeRefusal::NotFrozen));
+        }
+        if self
+            .state
+            .iter()
+            .any(|it| !S::may_merge(&it.machine, &source.machine))
+        {
+            return Err(Refusal::Merge(MergeRefusal::IncompatibleStates));
         }
         merge::check::<S>(&source.region, &self.region).map_err(Refusal::Merge)
     }

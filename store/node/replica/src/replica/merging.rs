@@ -83,6 +83,14 @@ impl<S: StateMachine> Replica<S> {
         if !self.state.as_ref().is_some_and(|state| state.open) {
             return Err(Refusal::NotOpen);
         }
+        // The target's state is unknown here, but some states suit no target.
+        if self
+            .state
+            .iter()
+            .any(|it| !S::may_merge(&it.machine, &it.machine))
+        {
+            return Err(Refusal::Merge(MergeRefusal::IncompatibleStates));
+        }
         if !self.are_all_peers_ready(run) {
             // A hibernating leader gets no replies. Wake the group so that a retry finds all peers
             // active.
