@@ -10,6 +10,7 @@ pub mod convert;
 pub mod feeds;
 pub mod intervals;
 pub mod long_reads;
+pub mod pause;
 pub mod placement;
 pub mod platform;
 pub(crate) mod state_copy;
@@ -27,6 +28,7 @@ use cluster::ClusterState;
 use feeds::FeedState;
 use intervals::Intervals;
 use long_reads::LongReads;
+use pause::Pauses;
 use platform::Platform;
 use task_failures::TaskFailures;
 
@@ -49,6 +51,8 @@ pub struct StoreContext {
     pub long_reads: Arc<LongReads>,
     /// The settings and statistics of change feeds.
     pub feeds: Arc<FeedState>,
+    /// The pauses that all proposals wait for.
+    pub pauses: Arc<Pauses>,
     /// The background tasks that keep failing.
     pub task_failures: Arc<TaskFailures>,
     /// The signal that stops background tasks.

@@ -381,6 +381,7 @@ fn store_context(
         cluster: Arc::clone(&hooks.cluster),
         long_reads: Arc::default(),
         feeds: Arc::default(),
+        pauses: Arc::default(),
         task_failures: Arc::default(),
         stop,
         fatal,

@@ -20,7 +20,6 @@ pub(crate) mod load;
 pub mod lock_waits;
 pub(crate) mod metrics;
 pub mod outcome;
-pub(crate) mod pause;
 pub(crate) mod read;
 pub(crate) mod request;
 pub mod routing;
@@ -46,6 +45,7 @@ use crate::context::StoreContext;
 use crate::context::clock::PlacementClock;
 use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
+use crate::context::pause::Pauses;
 use crate::context::platform::Platform;
 use activity::Activity;
 use admission::lanes::Lanes;
@@ -72,7 +72,7 @@ pub(crate) struct Shared {
     /// The state received from placement, including the cluster version in force.
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) blocked: blocked::BlockedRequests,
-    pub(crate) pauses: pause::Pauses,
+    pub(crate) pauses: Arc<Pauses>,
     pub(crate) long_reads: Arc<LongReads>,
     pub(crate) metrics: Metrics,
     /// The recorder of calls. It is not set in the simulator.
@@ -197,7 +197,7 @@ impl Calls {
                 stop,
                 cluster: Arc::clone(&context.cluster),
                 blocked: blocked::BlockedRequests::default(),
-                pauses: pause::Pauses::default(),
+                pauses: Arc::clone(&context.pauses),
                 long_reads: Arc::clone(&context.long_reads),
                 metrics: Metrics::default(),
                 activity: OnceLock::new(),

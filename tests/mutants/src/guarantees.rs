@@ -172,6 +172,7 @@ impl Mutant {
             Mutant::ReplayNotClipped => "B7",
             Mutant::StandbyRunsUpkeep => "B7",
             Mutant::PromotionKeepsSerial => "B7",
+            Mutant::UpkeepIgnoresPause => "B6",
         }
     }
 }

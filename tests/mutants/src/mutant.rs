@@ -397,6 +397,8 @@ pub enum Mutant {
     StandbyRunsUpkeep,
     /// A promoted region does not adopt the serial of the cut's locks.
     PromotionKeepsSerial,
+    /// A store's background tasks propose during a pause.
+    UpkeepIgnoresPause,
 }
 
 impl Mutant {
@@ -582,6 +584,7 @@ impl Mutant {
         Mutant::ReplayNotClipped,
         Mutant::StandbyRunsUpkeep,
         Mutant::PromotionKeepsSerial,
+        Mutant::UpkeepIgnoresPause,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -25,10 +25,10 @@ use tonic::Status;
 use super::BackupService;
 use super::source::Source;
 use crate::context::convert::region_to_proto;
+use crate::context::pause::{PAUSE_MAX, Pause};
 use crate::mvcc::commits::ReadKeys;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::pause::{PAUSE_MAX, Pause};
 use crate::serve::read::FirstAttempt;
 use crate::serve::routing::{RegionError, Target};
 
@@ -67,6 +67,7 @@ impl BackupService {
                 Step::Pause => self.with_moment(id, |moment| {
                     let pause = Pause {
                         began: self.shared.platform.now(),
+                        limit: PAUSE_MAX,
                         includes_mvcc: moment.pauses_transactions,
                     };
                     self.shared.pauses.begin(id, pause);
@@ -83,6 +84,11 @@ impl BackupService {
         step.await.map_err(|failed| match failed {
             ServeError::Region(error) if let Some((reason, _)) = error.as_busy() => {
                 Status::unavailable(reason)
+            }
+            ServeError::Region(ref error @ RegionError::Refused { reason })
+                if *error == RegionError::CLOSED =>
+            {
+                Status::failed_precondition(reason)
             }
             ServeError::Region(_) => Status::unavailable("a region or its leader changed"),
             ServeError::Refused(refused) => Status::failed_precondition(refused.to_string()),

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
-use tinykv_command::{Command, Operation};
+use tinykv_command::{Command, Operation, Reply};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::MachineState;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::RequestTarget;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_raft::GroupId;
-use tinykv_replica::{Outcome, Refusal, Region};
+use tinykv_replica::{Answer, Outcome, Refusal, Region};
 
 use super::StoreContext;
 use super::platform::Platform;
@@ -63,7 +64,8 @@ pub(crate) fn regions_between(
         .between(first.unwrap_or_default().into(), last.as_deref())
 }
 
-/// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
+/// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails,
+/// or if the region is closed, because a standby may hold half of a batch.
 pub(crate) async fn read_region<T: Send + 'static, E: Display>(
     context: &StoreContext,
     task: Task,
@@ -71,6 +73,13 @@ pub(crate) async fn read_region<T: Send + 'static, E: Display>(
     look: impl FnOnce(&Lsm, &Region) -> Result<T, E> + Send + 'static,
 ) -> Option<T> {
     let (platform, key) = (&context.platform, (region.id, task, Step::Read));
+    if platform
+        .directory()
+        .group(region.id)
+        .is_some_and(|it| published_state(&it).is_closed())
+    {
+        return None;
+    }
     let (lsm, region) = (platform.lsm().clone(), region.clone());
     let found = platform.on_pool(move || look(&lsm, &region).map_err(|error| error.to_string()));
     let found = found.await.ok()?;
@@ -93,6 +102,12 @@ pub(crate) async fn propose(
         return false;
     };
     let platform = &context.platform;
+    if !planted(Mutant::UpkeepIgnoresPause) {
+        context
+            .pauses
+            .wait(&command.operation, platform.as_ref())
+            .await;
+    }
     let deadline = platform.env().now() + TIME_MAX;
     let target = RequestTarget {
         group: region.id,
@@ -102,6 +117,10 @@ pub(crate) async fn propose(
         answer_by: deadline,
     };
     let error = match platform.propose(target, envelope).await {
+        Outcome::Ok(Answer::Applied {
+            reply: Reply::Closed,
+            ..
+        }) => return false,
         Outcome::Ok(_) => None,
         // The region has changed, and the next round starts from its new state.
         Outcome::DefinitelyNot(Refusal::EpochNotMatch { .. } | Refusal::NotLeader { .. }) => {

@@ -257,7 +257,10 @@ pub(crate) async fn advance_time(context: &StoreContext, group: GroupId) {
     let platform = context.platform.as_ref();
     let led = platform.directory().group(group).and_then(|entry| {
         let view = entry.view();
-        let state = view.state.as_ref().filter(|_| view.leads)?;
+        let state = view
+            .state
+            .as_ref()
+            .filter(|_| view.leads && !published_state(&entry).is_closed())?;
         Some(state.region.epoch)
     });
     let now = context.clock.at(platform.now());
@@ -276,6 +279,7 @@ pub(crate) async fn advance_time(context: &StoreContext, group: GroupId) {
         };
         let envelope = context.cluster.encode_entry(epoch, &command);
         let envelope = envelope.expect("every cluster version can advance the time");
+        context.pauses.wait(&command.operation, platform).await;
         let outcome = platform.propose(target, envelope).await;
         tracing::debug!(%group, ?outcome, "advanced the expiry clock");
     }

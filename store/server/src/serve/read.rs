@@ -75,6 +75,8 @@ struct RegionSnapshot {
     region: Arc<Region>,
     /// Whether the snapshot may contain a raw lock that the read has to respect.
     may_have_locks: bool,
+    /// Whether the region refuses clients.
+    is_closed: bool,
 }
 
 impl RegionSnapshot {
@@ -152,6 +154,10 @@ impl Calls {
                     Box::pin(self.confirmed_snapshot(&entry, region, target, deadline)).await?
                 }
             };
+            // Only a confirmed state counts, because a new leader may not have applied a promotion yet.
+            if granted.is_closed {
+                return Err(RegionError::CLOSED.into());
+            }
             let now = advanced_to
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
@@ -204,7 +210,7 @@ impl Calls {
             return Ok(granted);
         }
         self.read_index(target, deadline).await?;
-        let cleared = published_state(entry).cleared;
+        let before = published_state(entry);
         let snapshot = self.shared.platform.lsm().snapshot();
         // Check the region as published after the snapshot was taken. Any split, merge or peer
         // removal that changed the snapshot's data is visible here.
@@ -225,7 +231,8 @@ impl Calls {
         Ok(RegionSnapshot {
             snapshot,
             region,
-            may_have_locks: cleared < published_state(entry).locked,
+            is_closed: before.is_closed(),
+            may_have_locks: before.cleared < published_state(entry).locked,
         })
     }
 
@@ -261,7 +268,7 @@ impl Calls {
     ) -> Option<RegionSnapshot> {
         // Read this before taking the snapshot, which may contain a lock that is cleared a moment
         // later. A lock that is not published after the snapshot is not acknowledged yet.
-        let cleared = published_state(entry).cleared;
+        let before = published_state(entry);
         let region = RefCell::new(None);
         let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
@@ -284,7 +291,8 @@ impl Calls {
         Some(RegionSnapshot {
             snapshot,
             region,
-            may_have_locks: cleared < published_state(entry).locked,
+            is_closed: before.is_closed(),
+            may_have_locks: before.cleared < published_state(entry).locked,
         })
     }
 

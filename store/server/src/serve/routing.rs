@@ -129,6 +129,11 @@ pub enum RegionError {
 }
 
 impl RegionError {
+    /// The refusal of a region that is closed to clients.
+    pub const CLOSED: RegionError = RegionError::Refused {
+        reason: "this cluster is a standby, or has handed over to one: see `tinykv-ctl standby status`",
+    };
+
     /// Returns the message and the suggested delay of an error that clients receive as "busy".
     pub(crate) fn as_busy(&self) -> Option<(&'static str, Duration)> {
         match *self {

@@ -18,7 +18,7 @@ use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
 use super::metrics::Kind;
 use super::read::node_target;
-use super::routing::Target;
+use super::routing::{RegionError, Target};
 use super::{Calls, ServeError, load, outcome};
 use crate::context::platform::{Platform, PlatformFuture};
 
@@ -70,18 +70,6 @@ impl Calls {
         outcome
     }
 
-    pub(crate) fn is_paused(&self, operation: &Operation) -> bool {
-        self.shared
-            .pauses
-            .blocks(operation, || self.shared.platform.now())
-    }
-
-    async fn await_pause(&self, operation: &Operation) {
-        while self.is_paused(operation) {
-            self.shared.platform.sleep(Duration::from_millis(1)).await;
-        }
-    }
-
     async fn try_write(
         &self,
         target: &Target,
@@ -90,9 +78,6 @@ impl Calls {
         in_term: Option<(Term, BeforePropose<'_>)>,
     ) -> Result<Reply, ServeError> {
         let operation = &command.operation;
-        if self.is_paused(operation) {
-            Box::pin(self.await_pause(operation)).await;
-        }
         let entry = self.check_local_leader(target)?;
         if self.shared.platform.disk_is_low() {
             self.check_on_full_disk(target, operation)?;
@@ -111,6 +96,14 @@ impl Calls {
             .admission
             .admit_command(len, clock, deadline, &sleep)
             .await?;
+        if self.shared.pauses.blocks(operation, clock) {
+            Box::pin(
+                self.shared
+                    .pauses
+                    .wait(operation, self.shared.platform.as_ref()),
+            )
+            .await;
+        }
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
         let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
@@ -150,6 +143,10 @@ impl Calls {
             proposal.outcome().await
         };
         match outcome {
+            Outcome::Ok(Answer::Applied {
+                reply: Reply::Closed,
+                ..
+            }) => Err(RegionError::CLOSED.into()),
             Outcome::Ok(Answer::Applied { reply, .. }) => {
                 entry.traffic().on_write(keys, len as u64);
                 entry.traffic().sample(spans);

@@ -114,6 +114,7 @@ impl RunningStore {
             cluster: Arc::new(ClusterState::new(record)),
             long_reads: Arc::default(),
             feeds: Arc::default(),
+            pauses: Arc::default(),
             task_failures: Arc::default(),
             stop: Stop::new(),
             fatal: FatalHandler::new(move |failure| {

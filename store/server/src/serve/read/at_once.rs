@@ -69,6 +69,9 @@ impl Calls {
                 self.follower_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
             }
         };
+        if granted.is_closed {
+            return Err(NotAtOnce::Other);
+        }
         let answer = work(&granted.view(self.time(), ReadTier::Memory, &Unreserved));
         let answer = answer.map_err(|_| NotAtOnce::Other)?;
         if led.is_none() {

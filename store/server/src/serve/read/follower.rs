@@ -128,6 +128,7 @@ impl Calls {
         Ok(RegionSnapshot {
             snapshot,
             region: Arc::clone(region),
+            is_closed: state.is_closed(),
             // The snapshot may contain later entries than the state reflects.
             may_have_locks: state.may_have_locks() || after.commit.index > checked.applied,
         })

@@ -1,4 +1,4 @@
-//! Short pauses of all writes, during which a backup or a clone takes its snapshots.
+//! Short pauses of all writes, during which a backup, a clone or an archive captures all regions.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,12 +7,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tinykv_command::Operation;
 
-/// A pause ends by itself after this time.
+use super::platform::Platform;
+
+/// The time limit of a pause, unless the stores are far apart.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(80);
 
-/// The pauses in force on a store, by the ids of their moments.
+/// The pauses in force on a store, by their ids.
 #[derive(Debug, Default)]
-pub(crate) struct Pauses {
+pub struct Pauses {
     all: Mutex<BTreeMap<u64, Pause>>,
     /// False only if `all` is empty, so that writes can skip the lock. Changed under the lock.
     has_pauses: AtomicBool,
@@ -22,6 +24,8 @@ pub(crate) struct Pauses {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pause {
     pub(crate) began: Duration,
+    /// The pause ends by itself after this time.
+    pub(crate) limit: Duration,
     /// Whether the commands of MVCC transactions wait too.
     pub(crate) includes_mvcc: bool,
 }
@@ -35,8 +39,16 @@ impl Pauses {
 
     /// Ends a pause and returns its length, or `None` if it had already ended by itself.
     pub(crate) fn end(&self, id: u64, now: Duration) -> Option<Duration> {
-        let length = now.saturating_sub(self.all.lock().remove(&id)?.began);
-        (length < PAUSE_MAX).then_some(length)
+        let pause = self.all.lock().remove(&id)?;
+        let length = now.saturating_sub(pause.began);
+        (length < pause.limit).then_some(length)
+    }
+
+    /// Waits until `operation` may be proposed.
+    pub(crate) async fn wait(&self, operation: &Operation, platform: &(dyn Platform + 'static)) {
+        while self.blocks(operation, || platform.now()) {
+            platform.sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Returns whether `operation` must wait.
@@ -45,7 +57,7 @@ impl Pauses {
             return false;
         }
         let (mut all, now) = (self.all.lock(), now());
-        all.retain(|_, pause| now < pause.began + PAUSE_MAX);
+        all.retain(|_, pause| now < pause.began + pause.limit);
         self.has_pauses.store(!all.is_empty(), Ordering::SeqCst);
         let is_mvcc = matches!(operation, Operation::Percolator(_));
         all.values().any(|pause| pause.includes_mvcc || !is_mvcc)
