@@ -64,6 +64,8 @@ pub enum Freshness {
 pub struct ReplicaProgress {
     /// The group.
     pub group: GroupId,
+    /// The replica's term.
+    pub term: Term,
     /// The last entry that is known to be committed.
     pub commit: EntryId,
     /// The last applied entry.

@@ -16,6 +16,7 @@ fn entry(term: u64, index: u64) -> EntryId {
 
 fn applied(commit: EntryId) -> ReplicaProgress {
     ReplicaProgress {
+        term: commit.term,
         group: GroupId(1),
         commit,
         applied: commit.index,

@@ -64,6 +64,7 @@ impl<S: StateMachine> Replica<S> {
         let is_active = matches!(self.lifecycle, LifecycleState::Active);
         let progress = ReplicaProgress {
             group: self.group,
+            term: self.raft.term(),
             commit: self.raft.last_committed(),
             applied: self.applied.index,
             version: is_active.then_some(self.region.epoch.version),
