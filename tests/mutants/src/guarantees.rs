@@ -173,6 +173,7 @@ impl Mutant {
             Mutant::StandbyRunsUpkeep => "B7",
             Mutant::PromotionKeepsSerial => "B7",
             Mutant::UpkeepIgnoresPause => "B6",
+            Mutant::SeriesSurvivesRecovery => "B8",
         }
     }
 }

@@ -399,6 +399,8 @@ pub enum Mutant {
     PromotionKeepsSerial,
     /// A store's background tasks propose during a pause.
     UpkeepIgnoresPause,
+    /// A region that `recover` has set back continues its series.
+    SeriesSurvivesRecovery,
 }
 
 impl Mutant {
@@ -585,6 +587,7 @@ impl Mutant {
         Mutant::StandbyRunsUpkeep,
         Mutant::PromotionKeepsSerial,
         Mutant::UpkeepIgnoresPause,
+        Mutant::SeriesSurvivesRecovery,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -99,7 +99,8 @@ impl Command {
         self.encoded.slice(HEADER_LEN..)
     }
 
-    pub(crate) fn into_encoded(self) -> Bytes {
+    /// Returns the payload of the command's log entry.
+    pub fn into_encoded(self) -> Bytes {
         self.encoded
     }
 }

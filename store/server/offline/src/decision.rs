@@ -3,8 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tinykv_raft::{Entry, EntryId, PeerId, Term};
-use tinykv_replica::{Peer, Region, RegionEpoch, RegionState, forced_removal_entries};
+use tinykv_command::Operation;
+use tinykv_command::archive::{Action, ArchiveCommand, ArchiveState, Mode};
+use tinykv_machine::apply::MachineState;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::{Entry, EntryId, Payload, PeerId, Term};
+use tinykv_replica::{Command, Peer, Region, RegionEpoch, RegionState, forced_removal_entries};
 
 /// The distance by which a recovered region's term and epoch exceed those in the directories. The lost
 /// replicas may have gone further, and placement refuses a region that is behind their reports.
@@ -121,7 +125,9 @@ pub(super) fn decide(views: &[ReplicaView], known: &[Region], may_raise_epoch: b
     kept.insert(view.peer.id);
     let term = views.iter().map(|view| view.term.max(view.last.term)).max();
     let term = Term(term.unwrap_or_default().0 + LEAD);
-    match forced_removal_entries(region, (view.peer.id, &kept), view.last, term, raised_epoch) {
+    let abandonment = abandon_series(view, term);
+    let last = abandonment.as_ref().map_or(view.last, |it| it.id);
+    match forced_removal_entries(region, (view.peer.id, &kept), last, term, raised_epoch) {
         Err(refusal) => Decision::Blocked(format!("{refusal:?}")),
         Ok(entries) => {
             let peers = region.peers.iter().copied();
@@ -130,11 +136,29 @@ pub(super) fn decide(views: &[ReplicaView], known: &[Region], may_raise_epoch: b
                 best,
                 survivors,
                 removed: given_up,
-                entries,
+                entries: abandonment.into_iter().chain(entries).collect(),
                 term,
             })
         }
     }
+}
+
+/// Returns the entry that takes a region out of its series, because it may have lost entries that were
+/// archived or replayed.
+fn abandon_series(view: &ReplicaView, term: Term) -> Option<Entry> {
+    let ArchiveState { series, mode, .. } = MachineState::decode(&view.state.machine).ok()?.archive;
+    let operation = Operation::Archive(Box::new(ArchiveCommand {
+        series,
+        action: Action::Abandon,
+    }));
+    let command = Command::new(view.state.region.epoch, &operation.encode());
+    (mode != Mode::Off && !planted(Mutant::SeriesSurvivesRecovery)).then(|| Entry {
+        id: EntryId {
+            term,
+            index: view.last.index.next(),
+        },
+        payload: Payload::Command(command.into_encoded()),
+    })
 }
 
 #[cfg(test)]
