@@ -53,7 +53,7 @@ function showHealth({ verdict, problems, since_ms, now_ms }) {
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
 }
 
-function showSafety({ verdict, regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity, rules = [] }) {
+function showSafety({ verdict, regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, archive, integrity, rules = [] }) {
   const fewest = Math.min(replicas, ...rules.map((it) => it.replicas));
   const [lacking, isVerified] = [verdict?.degraded ?? regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
   if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable`, "answer bad");
@@ -69,6 +69,7 @@ function showSafety({ verdict, regions, regions_complete, regions_unavailable, r
   };
   figures("safety", [
     ["healthy regions", `${number(Math.max(0, regions - lacking - regions_unavailable))} of ${number(regions)}`],
+    [archive?.role === "standby" ? "standby's data" : "archive", age(archive?.cut_age_ms), archive?.error ? "warn" : ""],
     ["last backup", age(backup_age_ms)],
     ["last verified backup", age(verified_age_ms), isVerified ? "good" : "warn"],
     pass("files verified", integrity?.verification, "damaged"),
@@ -76,7 +77,7 @@ function showSafety({ verdict, regions, regions_complete, regions_unavailable, r
   ]);
   const advices = [
     backup_error && [`The last backup failed: ${backup_error}`, "create URL --wait"],
-    backup_age_ms == null && ["Replicas do not undo a wrong delete.", "schedule URL --every 6h --keep 28"],
+    backup_age_ms == null && !archive && ["Replicas do not undo a wrong delete.", "schedule URL --every 6h --keep 28"],
     backup_age_ms != null && !isVerified && ["No recent backup was shown to restore.", "verify URL"],
   ].filter(Boolean);
   update(byId("backup-advice"), advices.map(([text, command]) => advice(text, "", `tinykv-ctl backup ${command}`)));

@@ -62,6 +62,7 @@ pub mod state;
 pub mod timestamps;
 pub mod view;
 
+pub mod archive;
 mod cloning;
 mod collection;
 mod group;

@@ -20,12 +20,13 @@ use tinykv_process::process::Stop;
 use tinykv_process::server::Server;
 use tinykv_tls::Credentials;
 
+use crate::archive::{self, ArchiveSummary};
 use crate::collection::physical_ms;
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
 use crate::schedule::ClusterModel;
 use crate::service::{Service, count_regions, count_stores, lag_bytes, refused_stores, zones};
-use crate::state::{Settings, StoreRecord};
+use crate::state::{Settings, State, StoreRecord};
 use crate::view::StoreState;
 
 /// Maximum number of full stores that `/health` lists.
@@ -168,28 +169,7 @@ impl Collector for Metrics {
             gauge(name, help, value as u64)?;
         }
         encode_regions(&mut gauge, view, settings, now)?;
-        let backups = state.backups();
-        gauge(
-            "tinykv_backup_interval_seconds",
-            "Interval of scheduled backups; 0: none.",
-            backups.every_ms / 1000,
-        )?;
-        gauge(
-            "tinykv_backup_completed_timestamp_seconds",
-            "Time of the newest whole backup; 0: none.",
-            backups.completed_ms / 1000,
-        )?;
-        gauge(
-            "tinykv_backup_verified_timestamp_seconds",
-            "Time of the newest verified backup; 0: none.",
-            backups.verified_ms / 1000,
-        )?;
-        gauge(
-            "tinykv_backup_failed",
-            "Whether there is a schedule, and the last backup failed or was found damaged.",
-            u64::from(!backups.url.is_empty() && !backups.error.is_empty()),
-        )?;
-
+        encode_backups(&mut gauge, &state, time_ms)?;
         let delays = leadership
             .collection
             .lock()
@@ -276,5 +256,44 @@ fn encode_network(
         ),
         "zone",
         zones,
+    )
+}
+
+fn encode_backups(
+    gauge: &mut impl FnMut(&str, &str, u64) -> std::fmt::Result,
+    state: &State,
+    time_ms: u64,
+) -> std::fmt::Result {
+    let archive = ArchiveSummary::new(&archive::record(state), time_ms);
+    gauge(
+        "tinykv_archive_cut_timestamp_seconds",
+        "Time up to which writes are archived, or replayed by a standby; 0: none.",
+        archive.as_ref().and_then(|it| it.cut_ms).unwrap_or(0) / 1000,
+    )?;
+    gauge(
+        "tinykv_archive_failing",
+        "Whether the archive or standby has a lasting problem.",
+        u64::from(archive.is_some_and(|it| it.error.is_some())),
+    )?;
+    let backups = state.backups();
+    gauge(
+        "tinykv_backup_interval_seconds",
+        "Interval of scheduled backups; 0: none.",
+        backups.every_ms / 1000,
+    )?;
+    gauge(
+        "tinykv_backup_completed_timestamp_seconds",
+        "Time of the newest whole backup; 0: none.",
+        backups.completed_ms / 1000,
+    )?;
+    gauge(
+        "tinykv_backup_verified_timestamp_seconds",
+        "Time of the newest verified backup; 0: none.",
+        backups.verified_ms / 1000,
+    )?;
+    gauge(
+        "tinykv_backup_failed",
+        "Whether there is a schedule, and the last backup failed or was found damaged.",
+        u64::from(!backups.url.is_empty() && !backups.error.is_empty()),
     )
 }

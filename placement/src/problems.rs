@@ -10,6 +10,7 @@ use serde::Serialize;
 use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
+use crate::archive::ArchiveSummary;
 use crate::integrity::Integrity;
 use crate::network::id_of;
 use crate::rules::RuleSummary;
@@ -73,10 +74,10 @@ impl Problem {
 
     /// Returns whether the problem concerns only stored data, and so can outlast a complete start.
     pub fn is_about_data(&self) -> bool {
-        use ProblemKind::{Backup, Damage, Different, Drain, Irreparable, Rule, Task};
+        use ProblemKind::{Archive, Backup, Damage, Different, Drain, Irreparable, Rule, Task};
         matches!(
             self.kind,
-            Damage | Irreparable | Different | Task | Backup | Rule | Drain
+            Damage | Irreparable | Different | Task | Backup | Archive | Rule | Drain
         )
     }
 
@@ -164,6 +165,16 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             &rule.prefix,
             text,
             "rule list",
+        ));
+    }
+    if let Some(archive) = ArchiveSummary::of(overview)
+        && let Some(error) = &archive.error
+    {
+        let noun = archive.noun();
+        problems.push(Problem::new(
+            ProblemKind::Archive,
+            format!("{noun}: {error}"),
+            &format!("{noun} status"),
         ));
     }
     // A manual backup reports its failure to its caller.

@@ -7,6 +7,7 @@
 //! leader returns UNAVAILABLE.
 
 mod access;
+mod archive;
 mod audit;
 mod backups;
 mod client_kind;

@@ -13,6 +13,7 @@
 //! - Routes do not overlap, and an epoch never decreases (M1, M8).
 
 mod access;
+mod archive;
 mod backups;
 mod command;
 mod configuration;
@@ -47,6 +48,7 @@ use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
+pub use archive::ArchiveRow;
 pub use backups::Backups;
 pub use command::Command;
 pub(crate) use configuration::Restoration;
@@ -104,6 +106,7 @@ pub struct State {
     /// Users, roles and grants.
     policy: Arc<Policy>,
     backups: Backups,
+    archive: ArchiveRow,
     /// The members of the placement group, including invited ones.
     members: BTreeMap<PeerId, MemberRecord>,
     /// Removed members, whose ids can never rejoin (D9). Their records are kept because they must
@@ -136,6 +139,7 @@ impl Default for State {
             history: History::default(),
             policy: Arc::default(),
             backups: Backups::default(),
+            archive: ArchiveRow::default(),
             members: BTreeMap::new(),
             removed_members: BTreeMap::new(),
             routes: Routes::default(),
@@ -325,6 +329,7 @@ impl State {
                 until_ms,
                 now_ms,
             } => self.hold_history(name, at, (until_ms, now_ms), changes),
+            Command::SetArchive(row) => Ok(self.set_archive(row, changes)),
             Command::SetBackups(backups) => Ok(self.set_backups(backups, changes)),
             Command::SetPolicy(policy) => self.set_policy(policy, changes),
             Command::UpdateRegions { regions } => self.update_regions(regions, changes),

@@ -123,6 +123,16 @@ impl Oracle {
         }
     }
 
+    /// Makes all later timestamps exceed those of a millisecond.
+    pub fn skip_past(&mut self, physical_ms: u64) {
+        if let Some(serving) = &mut self.serving {
+            serving.last = serving.last.max(Timestamp {
+                physical_ms: physical_ms + 1,
+                logical: 0,
+            });
+        }
+    }
+
     /// Returns the term and the bound to propose, if the current bound is nearly reached and
     /// timestamps were requested since it was raised.
     pub fn wanted_bound(&self, now_ms: u64) -> Option<(u64, u64)> {

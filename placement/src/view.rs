@@ -59,6 +59,8 @@ pub struct ClusterView {
     pub replicas_wanted: u32,
     /// The placement rules.
     pub rules: Arc<PlacementRules>,
+    /// Whether the regions refuse merges, as those of a standby do.
+    pub refuses_merges: bool,
     /// Every store that joined.
     pub stores: BTreeMap<StoreId, StoreView>,
     /// Stores that must not have leaders.
@@ -107,6 +109,7 @@ impl ClusterView {
     /// Updates the stores, the rules and the replica count from the replicated state.
     pub fn sync_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
+        self.refuses_merges = state.archive().is_closed;
         self.rules = Arc::clone(state.placement_rules());
         self.evicted.clone_from(state.evicted_stores());
         self.stores.retain(|id, _| state.stores().contains_key(id));

@@ -52,7 +52,7 @@ pub const KEY_VIEW_ENCODED: &str = "encoded";
 pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
 
 pub use generated::tinykv::{
-    backup, check, explain, feed, peer, placement, rebuild, security, store,
+    archive, backup, check, explain, feed, peer, placement, rebuild, security, store,
 };
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
 

@@ -153,6 +153,7 @@ requests! { PlacementClient, AtLeastOnce, placement:
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
     change_rule(ChangeRuleRequest) -> ChangeRuleResponse,
     backups(BackupsRequest) -> BackupsResponse,
+    archive_record(ArchiveRecordRequest) -> ArchiveRecordResponse,
     export_configuration(ExportConfigurationRequest) -> ExportConfigurationResponse,
     restore_configuration(RestoreConfigurationRequest) -> RestoreConfigurationResponse,
     explain(ExplainRequest) -> ExplainResponse,

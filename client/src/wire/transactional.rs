@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use tinykv_keys::memcomparable;
-use tinykv_proto::{backup, errorpb, kvrpcpb, metapb};
+use tinykv_proto::{archive, backup, errorpb, kvrpcpb, metapb};
 
 use super::Ask;
 use crate::retry::Access;
@@ -77,9 +77,9 @@ ask!(
 
 /// Backup requests are also safe to retry, and their errors also have encoded bounds.
 macro_rules! ask_for_backup {
-    ($($request:ident => $response:ident),*) => {$(
-        impl Ask for backup::$request {
-            type Response = backup::$response;
+    ($package:ident: $($request:ident => $response:ident),*) => {$(
+        impl Ask for $package::$request {
+            type Response = $package::$response;
             const ACCESS: Access = Access::Read;
 
             fn set_context(&mut self, context: kvrpcpb::Context) {
@@ -97,7 +97,12 @@ macro_rules! ask_for_backup {
     )*};
 }
 
-ask_for_backup!(ExportRegionRequest => ExportRegionResponse, RestoreFileRequest => RestoreFileResponse);
+ask_for_backup!(backup:
+    ExportRegionRequest => ExportRegionResponse,
+    RestoreFileRequest => RestoreFileResponse,
+    RemoveOthersRequest => RemoveOthersResponse
+);
+ask_for_backup!(archive: ArchiveRequest => ArchiveResponse);
 
 /// Decodes a region's bounds into plain keys.
 pub fn decode_bounds(region: metapb::Region) -> metapb::Region {

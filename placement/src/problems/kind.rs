@@ -49,4 +49,6 @@ pub enum ProblemKind {
     Rule,
     /// A scheduled backup has failed.
     Backup,
+    /// An archive is not written, or a standby does not follow it.
+    Archive,
 }

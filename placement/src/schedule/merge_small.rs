@@ -35,6 +35,7 @@ use crate::view::{Purpose, RegionView, SplitThresholds, StoreState};
 pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let max = cluster.settings.merge_limit as usize;
     if max == 0
+        || cluster.view.refuses_merges
         || cluster.now.saturating_sub(cluster.view.since) < cluster.settings.split_merge_interval()
     {
         return Vec::new();

@@ -18,6 +18,7 @@ use tinykv_tls::{Channel, Credentials, Recipient};
 use tonic::{Request, Status};
 
 use super::{Leader, MapQuery, Service, to_millis};
+use crate::archive::ArchiveSummary;
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
 use crate::integrity::Integrity;
@@ -108,6 +109,7 @@ impl Service {
         }));
         let mut monitor = self.shared.monitor.lock();
         let usages = json!(monitor.usages.request(now_ms));
+        let archive = ArchiveSummary::of(&overview);
         let (since, backups) = (
             monitor.track_problems(&problems, now_ms).clone(),
             overview.backups.unwrap_or_default(),
@@ -133,6 +135,7 @@ impl Service {
             "backup_age_ms": backups.completed_age_ms,
             "verified_age_ms": backups.verified_age_ms,
             "backup_error": backups.error,
+            "archive": archive,
             "stores": overview.stores.iter().filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone).map(store_to_json).collect::<Vec<_>>(),
             "operators": operators,
             "feeds": feeds,

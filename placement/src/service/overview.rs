@@ -101,6 +101,11 @@ impl placement::placement_server::Placement for Service {
             cluster_version: state.cluster_version(),
             cluster_version_possible,
             clock_ahead_ms: self.clock_ahead_ms(),
+            archive: state
+                .archive()
+                .is_active
+                .then(|| crate::archive::record(&state)),
+            time_ms: now_ms,
             backups: Some(super::backups::status(state.backups(), now_ms)),
         }))
     }
@@ -194,6 +199,13 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::RemoveTombstonesRequest>,
     ) -> Result<Response<placement::RemoveTombstonesResponse>, Status> {
         audited(request, |it| self.forget_stores(it)).await
+    }
+
+    async fn archive_record(
+        &self,
+        request: Request<placement::ArchiveRecordRequest>,
+    ) -> Result<Response<placement::ArchiveRecordResponse>, Status> {
+        respond(self.change_archive(request)).await
     }
 
     async fn backups(

@@ -407,6 +407,7 @@ fn state_for_store(
     pdpb::StoreHeartbeatResponse {
         safe_point: state.history().safe_point,
         cleared: state.history().cleared,
+        has_archive: state.archive().is_active,
         timestamp_bound_ms: state.timestamp_bound_ms(),
         replicas_to_replace: state.replicas_to_replace(store) as u64,
         forgotten: removed_to_proto(deletable),

@@ -15,6 +15,7 @@ use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
 use super::access::decode_policy;
+use super::archive::ArchiveRow;
 use super::backups::Backups;
 use super::placement_rules::PlacementRule;
 use super::records::{MemberRecord, StoreLifecycle, StoreRecord, decode_labels, encode_labels};
@@ -186,6 +187,8 @@ pub enum Command {
     SetPolicy(Arc<Policy>),
     /// Replaces the backup schedule and results. Needs cluster version 4.
     SetBackups(Backups),
+    /// Replaces the record of the archive, if this is its next revision. Needs cluster version 8.
+    SetArchive(ArchiveRow),
     /// Replaces the settings.
     ChangeSettings(Settings),
     /// Changes one setting.
@@ -283,6 +286,7 @@ impl Command {
                 }
             }
             Command::SetBackups(backups) => backups.encode(&mut out),
+            Command::SetArchive(row) => row.encode(&mut out),
             Command::SetPolicy(policy) => out.bytes(policy.encode()),
             Command::ChangeSettings(settings) => settings.encode(&mut out),
             Command::ChangeSetting { name, value } => {
@@ -376,6 +380,7 @@ impl Command {
             },
             26 => Command::SetPolicy(decode_policy(&mut from)?),
             27 => Command::SetBackups(Backups::decode(&mut from)?),
+            32 => Command::SetArchive(ArchiveRow::decode(&mut from)?),
             28 => Command::RecordClockLag {
                 lag_ms: from.u64()?,
                 time_ms: from.u64()?,
@@ -430,6 +435,7 @@ impl Command {
             Command::SetRule(_) => 29,
             Command::RemoveRule { .. } => 30,
             Command::BeginLeadership { .. } => 31,
+            Command::SetArchive(_) => 32,
         }
     }
 }

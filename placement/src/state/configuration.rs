@@ -55,6 +55,7 @@ impl State {
             replaced: _,
             history: _,
             backups: _,
+            archive: _,
             members: _,
             removed_members: _,
             routes: _,

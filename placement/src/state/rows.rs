@@ -11,6 +11,7 @@
 //! | `g` | settings |
 //! | `h` | the safe point and the holds; no row: all history is readable |
 //! | `i` | the latest leaderships; no row: none |
+//! | `j` | the record of the archive or standby; no row: none |
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
 //! | `l` | the lag of placement's time behind the wall clock; no row: 0 |
 //! | `m` + member id | a member |
@@ -41,7 +42,7 @@ use super::kept_prefixes::KeptPrefixes;
 use super::lineage::Lineage;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
-use super::{Backups, FIRST_ID, PlacementRule, PlacementRules, State};
+use super::{ArchiveRow, Backups, FIRST_ID, PlacementRule, PlacementRules, State};
 
 const VERSION: u8 = 1;
 
@@ -54,6 +55,7 @@ const FORGOTTEN: u8 = b'f';
 const SETTINGS: u8 = b'g';
 const HISTORY: u8 = b'h';
 const LINEAGE: u8 = b'i';
+const ARCHIVE: u8 = b'j';
 const KEPT_PREFIXES: u8 = b'k';
 const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
@@ -135,6 +137,10 @@ impl RowChange {
 
     pub(super) fn put_policy(policy: &Policy) -> RowChange {
         put(ACCESS, None, |out| out.bytes(policy.encode()))
+    }
+
+    pub(super) fn put_archive(row: &ArchiveRow) -> RowChange {
+        put(ARCHIVE, None, |out| row.encode(out))
     }
 
     pub(super) fn put_backups(backups: &Backups) -> RowChange {
@@ -311,6 +317,7 @@ impl State {
             REVISION => self.revision = from.u64()?,
             CLOCK_LAG => self.clock_lag_ms = from.u64()?,
             ACCESS => self.policy = decode_policy(&mut from)?,
+            ARCHIVE => self.archive = ArchiveRow::decode(&mut from)?,
             BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
             HISTORY => self.history = History::decode(&mut from)?,

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to `proto`.
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -16,6 +16,7 @@ const FILES: [&str; 17] = [
     "keyspacepb.proto",
     "kvrpcpb.proto",
     "tikvpb.proto",
+    "tinykv/archive.proto",
     "tinykv/backup.proto",
     "tinykv/check.proto",
     "tinykv/explain.proto",

@@ -24,6 +24,9 @@ pub mod tikvpb {
     include!("tikvpb.rs");
 }
 pub mod tinykv {
+    pub mod archive {
+        include!("tinykv.archive.rs");
+    }
     pub mod backup {
         include!("tinykv.backup.rs");
     }

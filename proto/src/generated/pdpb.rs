@@ -985,6 +985,9 @@ pub struct StoreHeartbeatResponse {
     /// The lost regions that an administrator has given up.
     #[prost(message, repeated, tag = "1030")]
     pub recreations: ::prost::alloc::vec::Vec<Recreation>,
+    /// The record of the archive or standby needs a coordinator.
+    #[prost(bool, tag = "1031")]
+    pub has_archive: bool,
 }
 /// TinyKV: an order to replace a lost region by an empty one.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -232,6 +232,37 @@ pub struct RestoreFileResponse {
     #[prost(message, optional, tag = "4")]
     pub tally: ::core::option::Option<Tally>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveOthersRequest {
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
+    /// `RAW` includes collections.
+    #[prost(enumeration = "Family", tag = "2")]
+    pub family: i32,
+    /// The range of keys. An empty end means unbounded.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub start_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// The keys of the range that stay, in ascending order.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Whether to remove the other keys. If false, they are only counted.
+    #[prost(bool, tag = "6")]
+    pub writes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RemoveOthersResponse {
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// The first key not yet processed; empty if none remain.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub resume_key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub keys: u64,
+}
 /// The position of a restore, which may be between two chunks of a collection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Cursor {
@@ -611,6 +642,26 @@ pub mod backup_client {
         ) -> std::result::Result<tonic::Response<super::MomentResponse>, tonic::Status> {
             crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/Moment").await
         }
+        /// Executes one step of writing or replaying an archive.
+        pub async fn archive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::archive::ArchiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::archive::ArchiveResponse>,
+            tonic::Status,
+        > {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/Archive").await
+        }
+        /// Removes or counts the keys of a range that a backup lacks.
+        pub async fn remove_others(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveOthersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveOthersResponse>,
+            tonic::Status,
+        > {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/RemoveOthers").await
+        }
     }
 }
 /// Generated server implementations.
@@ -665,6 +716,26 @@ pub mod backup_server {
             &self,
             request: tonic::Request<super::MomentRequest>,
         ) -> std::result::Result<tonic::Response<super::MomentResponse>, tonic::Status> {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Executes one step of writing or replaying an archive.
+        async fn archive(
+            &self,
+            request: tonic::Request<super::super::archive::ArchiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::archive::ArchiveResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Removes or counts the keys of a range that a backup lacks.
+        async fn remove_others(
+            &self,
+            request: tonic::Request<super::RemoveOthersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveOthersResponse>,
+            tonic::Status,
+        > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
@@ -863,6 +934,58 @@ pub mod backup_server {
                         }
                     }
                     crate::unary::serve(crate::unary::configured_server!(self), MomentSvc(self.inner.clone()), req)
+                }
+                "/tinykv.backup.Backup/Archive" => {
+                    #[allow(non_camel_case_types)]
+                    struct ArchiveSvc<T: Backup>(pub Arc<T>);
+                    impl<
+                        T: Backup,
+                    > tonic::server::UnaryService<super::super::archive::ArchiveRequest>
+                    for ArchiveSvc<T> {
+                        type Response = super::super::archive::ArchiveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::archive::ArchiveRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backup>::archive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), ArchiveSvc(self.inner.clone()), req)
+                }
+                "/tinykv.backup.Backup/RemoveOthers" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveOthersSvc<T: Backup>(pub Arc<T>);
+                    impl<
+                        T: Backup,
+                    > tonic::server::UnaryService<super::RemoveOthersRequest>
+                    for RemoveOthersSvc<T> {
+                        type Response = super::RemoveOthersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveOthersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Backup>::remove_others(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), RemoveOthersSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {

@@ -700,6 +700,12 @@ pub struct OverviewResponse {
     /// The regions by health. An older release omits it.
     #[prost(message, optional, tag = "21")]
     pub health: ::core::option::Option<HealthCounts>,
+    /// Absent if the cluster neither writes nor follows an archive.
+    #[prost(message, optional, tag = "22")]
+    pub archive: ::core::option::Option<super::archive::Record>,
+    /// Placement's time, in milliseconds since 1970.
+    #[prost(uint64, tag = "23")]
+    pub time_ms: u64,
 }
 /// Numbers of regions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1319,6 +1325,40 @@ pub struct ChangeRuleResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveRecordRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    /// Replaces the record if this is its next revision.
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<super::archive::Record>,
+    /// Asks for a timestamp. It and all later ones exceed this value.
+    #[prost(uint64, optional, tag = "3")]
+    pub timestamp_above: ::core::option::Option<u64>,
+    /// Asks for the users and settings that the record's target includes.
+    #[prost(bool, tag = "4")]
+    pub wants_configuration: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ArchiveRecordResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<super::archive::Record>,
+    #[prost(uint64, tag = "3")]
+    pub timestamp: u64,
+    #[prost(message, optional, tag = "4")]
+    pub configuration: ::core::option::Option<Configuration>,
+    #[prost(uint64, tag = "5")]
+    pub time_ms: u64,
+    #[prost(uint32, tag = "6")]
+    pub cluster_version: u32,
+    #[prost(uint64, tag = "7")]
+    pub safe_point: u64,
+    /// The ids and addresses of the stores.
+    #[prost(message, repeated, tag = "8")]
+    pub stores: ::prost::alloc::vec::Vec<super::super::metapb::Store>,
+}
 /// The action of a drain request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1704,6 +1744,16 @@ pub mod placement_client {
         > {
             crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.placement.Placement/Backups").await
         }
+        /// Returns the record of the archive or standby, after optionally replacing it.
+        pub async fn archive_record(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ArchiveRecordRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ArchiveRecordResponse>,
+            tonic::Status,
+        > {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.placement.Placement/ArchiveRecord").await
+        }
         /// Returns users and settings for a backup.
         pub async fn export_configuration(
             &mut self,
@@ -1922,6 +1972,16 @@ pub mod placement_server {
             request: tonic::Request<super::BackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::BackupsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Returns the record of the archive or standby, after optionally replacing it.
+        async fn archive_record(
+            &self,
+            request: tonic::Request<super::ArchiveRecordRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ArchiveRecordResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2445,6 +2505,31 @@ pub mod placement_server {
                         }
                     }
                     crate::unary::serve(crate::unary::configured_server!(self), BackupsSvc(self.inner.clone()), req)
+                }
+                "/tinykv.placement.Placement/ArchiveRecord" => {
+                    #[allow(non_camel_case_types)]
+                    struct ArchiveRecordSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::ArchiveRecordRequest>
+                    for ArchiveRecordSvc<T> {
+                        type Response = super::ArchiveRecordResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ArchiveRecordRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::archive_record(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), ArchiveRecordSvc(self.inner.clone()), req)
                 }
                 "/tinykv.placement.Placement/ExportConfiguration" => {
                     #[allow(non_camel_case_types)]

@@ -49,7 +49,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (
         Administrator,
         "tinykv.backup.Backup",
-        "Start Watch ExportRegion RestoreFile Moment",
+        "Start Watch ExportRegion RestoreFile Moment Archive RemoveOthers",
     ),
     (Administrator, "tinykv.backup.Clones", "Manage"),
     (Administrator, "tinykv.check.Check", "CheckRegion"),
@@ -68,7 +68,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         Administrator,
         "tinykv.placement.Placement",
         "AddOperator CancelOperator Configure Drain EvictLeaders Scatter GiveUp LabelStore \
-     ChangeMembers KeepPrefix ChangeRule RemoveTombstones Backups Simulate ExportConfiguration RestoreConfiguration",
+     ChangeMembers KeepPrefix ChangeRule RemoveTombstones Backups ArchiveRecord Simulate ExportConfiguration RestoreConfiguration",
     ),
     (
         Process,

@@ -1,0 +1,87 @@
+//! The summary of a cluster's archive or standby, for `tinykv-ctl status`, the dashboard and metrics.
+
+use prost::Message;
+use serde::Serialize;
+use tinykv_proto::archive::{Record, Role};
+use tinykv_proto::placement::OverviewResponse;
+
+use crate::collection::physical_ms;
+use crate::state::State;
+
+/// A cut of this age is a problem. An idle cluster archives one a minute.
+const CUT_AGE_MS_MAX: u64 = 180_000;
+
+/// The state of a cluster's archive or standby.
+#[derive(Clone, Debug, Serialize)]
+pub struct ArchiveSummary {
+    /// `primary`, `switching_over`, `standby` or `fenced`.
+    pub role: String,
+    /// The archive that the cluster writes or follows.
+    pub url: String,
+    /// The time up to which all writes are archived or replayed, in milliseconds since 1970.
+    pub cut_ms: Option<u64>,
+    /// The age of that time.
+    pub cut_age_ms: Option<u64>,
+    /// The time from which a primary's archive can be restored up to its end, if it has a base.
+    pub restorable_from_ms: Option<u64>,
+    /// The number of earlier periods that cannot be restored.
+    pub gaps: u32,
+    /// Whether a standby has stopped at the requested time, or at the last cut of a switch-over.
+    pub is_at_end: bool,
+    /// While there is a problem, the size of the largest journal of a store.
+    pub journal_bytes: u64,
+    /// A lasting problem.
+    pub error: Option<String>,
+}
+
+impl ArchiveSummary {
+    /// Returns the summary in an overview, if the cluster writes or follows an archive.
+    pub fn of(overview: &OverviewResponse) -> Option<ArchiveSummary> {
+        ArchiveSummary::new(overview.archive.as_ref()?, overview.time_ms)
+    }
+
+    /// Summarizes a record at placement's time `now_ms`.
+    pub fn new(record: &Record, now_ms: u64) -> Option<ArchiveSummary> {
+        let source = record.source.as_ref();
+        let url = source
+            .map(|it| &it.url)
+            .or(record.target.as_ref().map(|it| &it.url))?;
+        let cut_ms = record.cut.map(|it| it.began_ms);
+        let cut_age_ms = cut_ms.map(|it| now_ms.saturating_sub(it));
+        let is_late = source.is_none_or(|it| it.until == 0) && cut_age_ms > Some(CUT_AGE_MS_MAX);
+        let error = match record.role() {
+            Role::Fenced => "a standby was promoted, so this cluster refuses clients",
+            _ if record.error.is_empty() && is_late => {
+                "the newest cut is more than three minutes old"
+            }
+            _ => &record.error,
+        };
+        Some(ArchiveSummary {
+            role: record.role().as_str_name().to_lowercase(),
+            url: url.clone(),
+            cut_ms,
+            cut_age_ms,
+            restorable_from_ms: Some(physical_ms(record.restorable_from)).filter(|it| *it > 0),
+            gaps: record.gaps,
+            is_at_end: source
+                .zip(record.cut)
+                .is_some_and(|(source, cut)| cut.is_sealed || cut.timestamp == source.until),
+            journal_bytes: record.journal_bytes,
+            error: (!error.is_empty()).then(|| error.to_owned()),
+        })
+    }
+
+    /// Returns `archive` or `standby`, the command that shows this state.
+    pub fn noun(&self) -> &'static str {
+        if self.role == "standby" {
+            "standby"
+        } else {
+            "archive"
+        }
+    }
+}
+
+/// Decodes the state's record.
+pub(crate) fn record(state: &State) -> Record {
+    Record::decode(state.archive().encoded.clone()).expect("placement has encoded it")
+}
