@@ -1,7 +1,7 @@
 //! The coordinator's view of regions and stores. Its calls can take minutes, so they do not share
 //! the client's routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +10,16 @@ use parking_lot::Mutex;
 use tinykv_client::placement::Link;
 use tinykv_client::retry::Failure;
 use tinykv_client::wire::{Ask, verdict};
-use tinykv_keys::Bounds;
 use tinykv_keys::cluster_version::ENCRYPTION_FROM;
+use tinykv_keys::{Bounds, RoutingKey};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
-use tinykv_proto::placement::{Configuration, ExportConfigurationRequest, OverviewRequest};
+use tinykv_proto::placement::add_operator_request::Action;
+use tinykv_proto::placement::{
+    AddOperatorRequest, ArchiveRecordRequest, ArchiveRecordResponse, Configuration,
+    ExportConfigurationRequest, KeepPrefixRequest, OverviewRequest, SplitAtKeys,
+};
 use tinykv_proto::{kvrpcpb, metapb};
 use tinykv_tls::{Channel, Recipient};
 use tokio::time::{Instant, sleep};
@@ -29,6 +34,9 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 /// Maximum duration of consecutive failed attempts. It is long enough to outlast a bucket outage of
 /// a minute or two.
 const STALL_TIME_MAX: Duration = Duration::from_secs(180);
+
+/// Maximum number of keys per split request, as limited by the placement driver.
+const SPLIT_KEYS_MAX: usize = 64;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -156,6 +164,68 @@ impl Cluster {
     /// Returns the progress of the last backup that `store` started.
     pub async fn progress(&self, store: u64) -> Result<Progress, Error> {
         into_message(store, self.store(store)?.watch(WatchRequest {}).await)
+    }
+
+    /// Splits the regions at `borders`, as far as that succeeds within ten seconds.
+    pub async fn split_at(&self, mut borders: BTreeSet<RoutingKey>) -> Result<(), Error> {
+        // Placement refuses a whole request if one of its keys would divide a kept prefix.
+        let kept = self.link.call(KeepPrefixRequest::default()).await;
+        for kept in kept.map(|it| it.prefixes).unwrap_or_default() {
+            borders.retain(|it| !it.as_bytes().starts_with(&kept.prefix));
+        }
+        for _ in 0..40 {
+            let mut is_done = true;
+            for region in self.refresh().await?.iter() {
+                let inside: Vec<_> = borders
+                    .iter()
+                    .filter(|it| region.bounds().can_split_at(it))
+                    .collect();
+                if !inside.is_empty() {
+                    let keys = inside.iter().step_by(inside.len().div_ceil(SPLIT_KEYS_MAX));
+                    let keys = keys
+                        .map(|key| Bytes::copy_from_slice(key.as_bytes()))
+                        .collect();
+                    let action = Some(Action::Split(SplitAtKeys { keys }));
+                    let request = AddOperatorRequest {
+                        region_id: region.meta.id,
+                        action,
+                        ..AddOperatorRequest::default()
+                    };
+                    let _may_be_under_way = self.link.call(request).await;
+                    is_done = false;
+                }
+            }
+            if is_done {
+                break;
+            }
+            sleep(Duration::from_millis(250)).await;
+        }
+        Ok(())
+    }
+
+    /// Reads or changes the record of the archive, and notes the addresses of the stores.
+    pub async fn archive_record(
+        &self,
+        request: ArchiveRecordRequest,
+    ) -> Result<ArchiveRecordResponse, Error> {
+        let response = self.link.call_until_answered(request).await?;
+        response
+            .stores
+            .iter()
+            .for_each(|store| self.update_store(store.clone()));
+        Ok(response)
+    }
+
+    /// Sends a step of an archive to a store.
+    pub async fn archive_step(
+        &self,
+        store: u64,
+        request: ArchiveRequest,
+    ) -> Result<ArchiveResponse, Error> {
+        into_message(
+            store,
+            self.store(store)?.archive(with_long_timeout(request)).await,
+        )
     }
 
     /// Returns the regions as of the last refresh, in key order.

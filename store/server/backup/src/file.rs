@@ -130,7 +130,8 @@ pub fn checksum(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))
 }
 
-pub(crate) fn sha256(bytes: &[u8]) -> String {
+/// Returns the hash that names a file, in hexadecimal.
+pub fn sha256(bytes: &[u8]) -> String {
     digest(&SHA256, bytes)
         .as_ref()
         .iter()

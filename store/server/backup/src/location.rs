@@ -10,7 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use tinykv_proto::backup::{File, Manifest};
 
 use crate::error::{Error, root_cause};
@@ -119,13 +119,21 @@ impl Location {
     /// Claims an empty location for a cluster. Fails if it holds anything other than that cluster's
     /// backups.
     pub async fn claim(&self, cluster_id: u64) -> Result<(), Error> {
-        let own = format!("backups of cluster {cluster_id}\n");
+        self.claim_for("backups", cluster_id).await
+    }
+
+    /// Like [`Location::claim`], for the kind of contents that the marker is to name.
+    pub async fn claim_for(&self, contents: &str, cluster_id: u64) -> Result<(), Error> {
+        let own = format!("{contents} of cluster {cluster_id}\n");
         let encrypted = format!("{ENCRYPTED}{own}");
         let other = match self.get(MARKER).await? {
             Some(marker) if marker == own || marker == encrypted => {
                 return self.check_encryption().await;
             }
-            Some(_) => "backups of another cluster".to_owned(),
+            Some(marker) if contents_of(&marker) == contents => {
+                format!("{contents} of another cluster")
+            }
+            Some(marker) => contents_of(&marker),
             None => {
                 let found = self
                     .store
@@ -150,9 +158,20 @@ impl Location {
         )))
     }
 
-    /// Fails if no cluster has claimed the location.
+    /// Fails if no cluster has claimed the location for backups.
     pub async fn check_claimed(&self) -> Result<(), Error> {
-        self.marker().await.map(drop)
+        if self.contents().await?.starts_with("an archive") {
+            return Err(Error::Refused(format!(
+                "{} holds an archive: use `restore --at` or `archive status`",
+                self.url
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the kind of contents for which the location was claimed.
+    pub async fn contents(&self) -> Result<String, Error> {
+        Ok(contents_of(&self.marker().await?))
     }
 
     /// Fails unless this process encrypts exactly if the location is encrypted. Call it before writing data.
@@ -175,7 +194,8 @@ impl Location {
     async fn marker(&self) -> Result<Bytes, Error> {
         self.get(MARKER).await?.ok_or_else(|| {
             Error::Refused(format!(
-                "{}/{MARKER} is missing: give the URL of `backup create`; all stores and tinykv-ctl must see the same files there",
+                "{}/{MARKER} is missing: give the URL of `backup create` or `archive start`; \
+                 all stores and tinykv-ctl must see the same files there",
                 self.url
             ))
         })
@@ -263,14 +283,55 @@ impl Location {
         Ok(found)
     }
 
-    pub(crate) async fn put(&self, name: &str, contents: Bytes) -> Result<(), Error> {
+    /// Returns the sorted paths of the files below a folder, from the first after `offset` on.
+    pub async fn paths(&self, folder: &str, offset: &str) -> Result<Vec<String>, Error> {
+        let found = self
+            .store
+            .list_with_offset(Some(&folder.into()), &format!("{folder}/{offset}").into());
+        let found = found
+            .map_ok(|it| it.location.to_string())
+            .try_collect()
+            .await;
+        let mut paths: Vec<String> =
+            found.map_err(|error| self.storage_error("list", folder, &error))?;
+        paths.sort_unstable();
+        Ok(paths)
+    }
+
+    /// Writes a file unless it exists, and returns whether it did.
+    pub async fn create(&self, name: &str, contents: Bytes) -> Result<bool, Error> {
+        match self
+            .store
+            .put_opts(&name.into(), contents.into(), PutMode::Create.into())
+            .await
+        {
+            Ok(_) => Ok(true),
+            Err(StoreError::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(self.storage_error("write", name, &error)),
+        }
+    }
+
+    /// Removes a folder with all its files.
+    pub async fn delete_folder(&self, folder: &str) -> Result<(), Error> {
+        for path in self.paths(folder, "").await? {
+            self.delete(&path).await?;
+        }
+        if let Some(dir) = &self.dir {
+            let _holds_only_partial_files = std::fs::remove_dir_all(dir.join(folder));
+        }
+        Ok(())
+    }
+
+    /// Writes a file atomically and durably.
+    pub async fn put(&self, name: &str, contents: Bytes) -> Result<(), Error> {
         let stored = self.store.put(&name.into(), contents.into()).await;
         stored
             .map(drop)
             .map_err(|error| self.storage_error("write", name, &error))
     }
 
-    pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
+    /// Removes a file, if it exists.
+    pub async fn delete(&self, name: &str) -> Result<(), Error> {
         match self.store.delete(&name.into()).await {
             Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.storage_error("remove", name, &error)),
@@ -278,7 +339,7 @@ impl Location {
     }
 
     /// Returns the size and modification time of a file, if it exists.
-    pub(crate) async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
+    pub async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
         match self.store.head(&name.into()).await {
             Ok(found) => Ok(Some(found)),
             // S3 reports a missing file as "access denied" if the credentials can list only part of
@@ -288,7 +349,8 @@ impl Location {
         }
     }
 
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+    /// Reads a file, if it exists.
+    pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let contents = match self.store.get(&name.into()).await {
             Err(StoreError::NotFound { .. }) => return Ok(None),
             Ok(found) if found.meta.size > FILE_BYTES_MAX => {
@@ -330,4 +392,14 @@ impl Location {
             Error::Refused(sentence)
         }
     }
+}
+
+fn contents_of(marker: &[u8]) -> String {
+    let text = String::from_utf8_lossy(marker);
+    let parts = text
+        .trim_start_matches(ENCRYPTED)
+        .split_once(" of cluster ");
+    parts
+        .map_or("other files", |(contents, _)| contents)
+        .to_owned()
 }

@@ -89,8 +89,16 @@ impl Location {
         outcome
     }
 
+    /// Runs a removal, unless a backup or a restore is in progress.
+    pub async fn while_removing(
+        &self,
+        work: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        self.with_lock(Holder::Removal, work).await
+    }
+
     /// Runs the long-running part of a backup while blocking removals.
-    pub(crate) async fn while_writing<T>(
+    pub async fn while_writing<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {

@@ -2,7 +2,6 @@
 //! regions or write them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
@@ -12,9 +11,6 @@ use tinykv_keys::{Bounds, Database, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
-use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::{AddOperatorRequest, KeepPrefixRequest, SplitAtKeys};
-use tokio::time::sleep;
 
 use crate::cluster::{Cluster, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::file::{decode_cursor, encode_cursor};
@@ -22,9 +18,6 @@ use crate::{Error, Location, manifest};
 
 /// Regions are pre-split so that each receives about this many bytes of files.
 const REGION_BYTES: u64 = 32 << 20;
-
-/// Maximum number of keys per split request, as limited by the placement driver.
-const SPLIT_KEYS_MAX: usize = 64;
 
 /// The action of one pass over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,39 +213,7 @@ impl Restore<'_> {
             }
             bytes += file.size;
         }
-        // Placement refuses a whole request if one of its keys would divide a kept prefix.
-        let kept = self.cluster.link.call(KeepPrefixRequest::default()).await;
-        for kept in kept.map(|it| it.prefixes).unwrap_or_default() {
-            borders.retain(|it| !it.as_bytes().starts_with(&kept.prefix));
-        }
-        for _ in 0..40 {
-            let mut is_done = true;
-            for region in self.cluster.refresh().await?.iter() {
-                let inside: Vec<_> = borders
-                    .iter()
-                    .filter(|it| region.bounds().can_split_at(it))
-                    .collect();
-                if !inside.is_empty() {
-                    let keys = inside.iter().step_by(inside.len().div_ceil(SPLIT_KEYS_MAX));
-                    let keys = keys
-                        .map(|key| Bytes::copy_from_slice(key.as_bytes()))
-                        .collect();
-                    let action = Some(Action::Split(SplitAtKeys { keys }));
-                    let request = AddOperatorRequest {
-                        region_id: region.meta.id,
-                        action,
-                        ..AddOperatorRequest::default()
-                    };
-                    let _may_be_under_way = self.cluster.link.call(request).await;
-                    is_done = false;
-                }
-            }
-            if is_done {
-                break;
-            }
-            sleep(Duration::from_millis(250)).await;
-        }
-        Ok(())
+        self.cluster.split_at(borders).await
     }
 }
 
