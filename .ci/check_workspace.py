@@ -31,6 +31,7 @@ EDGES = {
     "tinykv-node": {"process", "replica", "engine", "wal", "lsm", "raft", "env", "proto", "tls", "access"},
     "tinykv-client": {"proto", "keys", "tls", "command"},
     "tinykv-backup": {"client", "proto", "keys", "tls"},
+    "tinykv-archive": {"backup", "command", "proto", "keys"},
     "tinykv-transaction": {"keys"},
     "tinykv-command": {"keys", "transaction"},
 }
@@ -39,7 +40,7 @@ EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "
 EDGES["tinykv-machine"] = {"command", "transaction", "replica", "lsm", "raft", "keys", "env"}
 EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys", "types"}
 EDGES["tinykv-store-server"] = BELOW_NODE | {"machine", "keys", "client", "command", "transaction", "backup"}
-EDGES["tinykv-store-server"] |= {"redis", "types", "lua"}
+EDGES["tinykv-store-server"] |= {"redis", "types", "lua", "archive"}
 EDGES["tinykv-placement-server"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-store"] = {"store-server", "backup"}
 EDGES["tinykv-placement"] = {"placement-server", "process", "proto", "keys"}
@@ -49,7 +50,7 @@ EDGES["tinykv-console"] |= {"keys"}
 EDGES["tinykv-transfer"] = {"console", "records", "client", "command", "redis", "types", "keys"}
 EDGES["tinykv-transfer"] |= {"offline"}
 EDGES["tinykv-cli"] = {"console", "records", "transfer", "access", "backup", "tls", "checker"}
-EDGES["tinykv-cli"] |= {"client", "proto", "keys", "process", "offline", "placement-server"}
+EDGES["tinykv-cli"] |= {"client", "proto", "keys", "process", "offline", "placement-server", "archive"}
 EDGES["tinykv-ctl"] = {"cli", "store-server", "placement-server", "backup", "proto"}
 # Only the tests of tinykv-types can use tinykv-lua, because Cargo refuses any other cycle.
 EDGES["tinykv-types"] = {"command", "keys", "lua"}

@@ -174,6 +174,7 @@ impl Mutant {
             Mutant::PromotionKeepsSerial => "B7",
             Mutant::UpkeepIgnoresPause => "B6",
             Mutant::SeriesSurvivesRecovery => "B8",
+            Mutant::BatchOverwritten => "B5, B8",
         }
     }
 }

@@ -401,6 +401,8 @@ pub enum Mutant {
     UpkeepIgnoresPause,
     /// A region that `recover` has set back continues its series.
     SeriesSurvivesRecovery,
+    /// A coordinator replaces a batch that another has written.
+    BatchOverwritten,
 }
 
 impl Mutant {
@@ -588,6 +590,7 @@ impl Mutant {
         Mutant::PromotionKeepsSerial,
         Mutant::UpkeepIgnoresPause,
         Mutant::SeriesSurvivesRecovery,
+        Mutant::BatchOverwritten,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -1,0 +1,309 @@
+//! The times that an archive can restore, its verification, and the removal of its old files.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tinykv_backup::Error;
+use tinykv_backup::manifest::format_time;
+use tinykv_proto::archive::{Base, Cut, Segment};
+
+use crate::Archive;
+use crate::files::batch_name;
+
+/// Width of a timestamp's logical part.
+pub(crate) const LOGICAL_BITS: u32 = 18;
+
+const REQUESTS_AT_ONCE: usize = 8;
+
+/// The facts in the file name of a base.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BaseName {
+    /// The last batch before the base began.
+    pub after: u64,
+    /// The batch that has to be replayed before the state is a cut.
+    pub usable: u64,
+    /// The timestamp of that batch's last cut.
+    pub timestamp: u64,
+    /// The size of the base's segments.
+    pub bytes: u64,
+}
+
+/// The names in an archive.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// The bases, oldest first.
+    pub bases: Vec<BaseName>,
+    /// The numbers of the batches, in order.
+    pub batches: Vec<u64>,
+    /// The names of the batches and bases that cannot be replayed.
+    pub gaps: BTreeSet<String>,
+}
+
+/// A period in which every cut can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window {
+    /// The bases, oldest first. There is at least one.
+    pub bases: Vec<BaseName>,
+    /// The last batch.
+    pub end: u64,
+}
+
+/// A cut, and the way to it.
+#[derive(Clone, Copy, Debug)]
+pub struct RestorePoint {
+    /// The base to load.
+    pub base: BaseName,
+    /// The batch with the cut.
+    pub batch: u64,
+    /// The cut.
+    pub cut: Cut,
+}
+
+impl BaseName {
+    /// Parses a file name.
+    pub fn parse(name: &str) -> Option<BaseName> {
+        let numbers: Vec<u64> = name
+            .split('-')
+            .map(|it| it.parse().ok())
+            .collect::<Option<_>>()?;
+        let [after, usable, timestamp, bytes] = numbers.try_into().ok()?;
+        Some(BaseName {
+            after,
+            usable,
+            timestamp,
+            bytes,
+        })
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("bases/{self}")
+    }
+}
+
+impl fmt::Display for BaseName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}-{}-{}-{}",
+            batch_name(self.after),
+            batch_name(self.usable),
+            self.timestamp,
+            self.bytes
+        )
+    }
+}
+
+impl Catalog {
+    /// Returns the last batch that can be replayed after a given one.
+    pub fn reach(&self, after: u64) -> u64 {
+        let later = &self.batches[self.batches.partition_point(|it| *it <= after)..];
+        let unbroken = later.iter().zip(after + 1..).take_while(|(number, next)| {
+            *number == next && !self.gaps.contains(&batch_name(*next))
+        });
+        after + unbroken.count() as u64
+    }
+
+    /// Returns the restorable periods, oldest first.
+    pub fn windows(&self) -> Vec<Window> {
+        let mut windows: Vec<Window> = Vec::new();
+        for base in self
+            .bases
+            .iter()
+            .filter(|it| !self.gaps.contains(&it.to_string()))
+        {
+            match windows.last_mut() {
+                Some(last) if base.usable <= last.end => last.bases.push(*base),
+                _ => {
+                    let window = Window {
+                        bases: vec![*base],
+                        end: self.reach(base.after),
+                    };
+                    windows.extend(Some(window).filter(|it| base.usable <= it.end));
+                }
+            }
+        }
+        windows
+    }
+
+    /// Returns the oldest base that a restore of `timestamp` or any later time can need, if older ones exist.
+    pub fn first_kept(&self, timestamp: u64) -> Option<BaseName> {
+        let mut bases = self.windows().into_iter().flat_map(|it| it.bases);
+        bases
+            .rfind(|it| it.timestamp <= timestamp)
+            .filter(|it| self.bases[0].after < it.after)
+    }
+}
+
+impl Archive {
+    /// Lists the archive.
+    pub async fn catalog(&self) -> Result<Catalog, Error> {
+        // A base is written after its batches, and a batch after the mark of its gap.
+        let bases = self.names("bases", "").await?;
+        Ok(Catalog {
+            bases: bases.iter().filter_map(|it| BaseName::parse(it)).collect(),
+            batches: self.batch_numbers(0).await?,
+            gaps: self.names("gaps", "").await?.into_iter().collect(),
+        })
+    }
+
+    /// Returns the last cut of a batch.
+    pub async fn last_cut(&self, batch: u64) -> Result<Cut, Error> {
+        Ok(self
+            .batch(batch)
+            .await?
+            .cuts
+            .pop()
+            .expect("a batch has a cut"))
+    }
+
+    /// Finds the last cut at or before a time in milliseconds, or the newest of all.
+    pub async fn find(&self, at_ms: Option<u64>) -> Result<RestorePoint, Error> {
+        let catalog = self.catalog().await?;
+        let is_early = |timestamp: u64| at_ms.is_none_or(|it| timestamp >> LOGICAL_BITS <= it);
+        let mut periods = Vec::new();
+        for window in catalog.windows() {
+            let last = self.last_cut(window.end).await?;
+            let reaches = at_ms.map_or(catalog.batches.last() == Some(&window.end), |it| {
+                it <= last.timestamp >> LOGICAL_BITS
+            });
+            let Some(&base) = window
+                .bases
+                .iter()
+                .rfind(|it| reaches && is_early(it.timestamp))
+            else {
+                periods.push(format!(
+                    "from {} to {}",
+                    format_time(window.bases[0].timestamp),
+                    format_time(last.timestamp)
+                ));
+                continue;
+            };
+            let (mut batch, mut highest) = (base.usable, window.end);
+            while batch < highest {
+                let middle = (batch + highest).div_ceil(2);
+                if is_early(self.batch(middle).await?.cuts[0].timestamp) {
+                    batch = middle;
+                } else {
+                    highest = middle - 1;
+                }
+            }
+            let mut cuts = self.batch(batch).await?.cuts.into_iter();
+            if let Some(cut) = cuts.rfind(|it| is_early(it.timestamp)) {
+                return Ok(RestorePoint { base, batch, cut });
+            }
+        }
+        let url = self.place.url();
+        Err(Error::Refused(if periods.is_empty() {
+            format!("{url} has no complete base: see `archive status`")
+        } else {
+            format!(
+                "{url} cannot restore that time, only {}",
+                periods.join(" and ")
+            )
+        }))
+    }
+
+    /// Reads every file, and returns the damage. Marks it as gaps, and unmarks what is whole again.
+    /// Calls `advanced` with the stored size of each file.
+    pub async fn verify(&self, advanced: &dyn Fn(u64)) -> Result<Vec<Error>, Error> {
+        let catalog = &self.catalog().await?;
+        let (mut damage, mut whole) = (Vec::new(), BTreeSet::new());
+        let unmark = async |name: String| {
+            if catalog.gaps.contains(&name) {
+                self.place.delete(&format!("gaps/{name}")).await
+            } else {
+                Ok(())
+            }
+        };
+        for name in &catalog.bases {
+            let Some(Base { mut segments, .. }) = self.read(&name.path()).await? else {
+                damage.extend(self.base(name).await.err());
+                continue;
+            };
+            segments.retain(|it| !whole.contains(&it.file));
+            let found = self
+                .verify_files(0, &name.to_string(), &segments, advanced)
+                .await?;
+            if found.is_empty() {
+                whole.extend(segments.into_iter().map(|it| it.file));
+                unmark(name.to_string()).await?;
+            }
+            damage.extend(found);
+        }
+        let verify_batch = async |number: u64| {
+            let Some(batch) = self.find_batch(number).await? else {
+                return Ok(Vec::from_iter(self.batch(number).await.err()));
+            };
+            let found = self
+                .verify_files(number, "", &batch.segments, advanced)
+                .await?;
+            if found.is_empty() && !batch.is_first {
+                unmark(batch_name(number)).await?;
+            }
+            Ok::<_, Error>(found)
+        };
+        if let Some((base, last)) = catalog.bases.first().zip(catalog.batches.last()) {
+            let batches = stream::iter(base.after + 1..=*last).map(&verify_batch);
+            damage.extend(batches.buffered(REQUESTS_AT_ONCE).try_concat().await?);
+        }
+        Ok(damage)
+    }
+
+    async fn verify_files(
+        &self,
+        batch: u64,
+        base: &str,
+        segments: &[Segment],
+        advanced: &dyn Fn(u64),
+    ) -> Result<Vec<Error>, Error> {
+        let (mut seen, mut damage) = (BTreeSet::new(), Vec::new());
+        for segment in segments.iter().filter(|it| seen.insert(&it.file)) {
+            let stored = self.read_file(batch, segment).await?;
+            advanced(stored.len() as u64);
+            if self.unpack(segment.file.as_bytes(), stored)?.is_none() {
+                damage.push(self.mark_damaged(batch, base, segment).await);
+            }
+        }
+        Ok(damage)
+    }
+
+    /// Removes all that precedes a base. The caller holds the lock for removals.
+    pub async fn prune(&self, first_kept: BaseName) -> Result<(), Error> {
+        let mut unused = BTreeSet::from_iter(self.names("data", "").await?);
+        for name in self.catalog().await?.bases {
+            if name.after < first_kept.after {
+                self.place.delete(&name.path()).await?;
+            } else if let Some(base) = self.read::<Base>(&name.path()).await? {
+                for segment in base.segments {
+                    unused.remove(&segment.file);
+                }
+            }
+        }
+        let limit = batch_name(first_kept.after - first_kept.after % Archive::FULL_BATCH_INTERVAL);
+        // In order, because a coordinator takes the presence of a batch for that of all later ones.
+        for name in self
+            .names("batches", "")
+            .await?
+            .iter()
+            .filter(|it| **it < limit)
+        {
+            self.place.delete(&format!("batches/{name}")).await?;
+        }
+        let mut paths = Vec::from_iter(unused.iter().map(|name| format!("data/{name}")));
+        for folder in ["changes", "gaps"] {
+            let names = self.names(folder, "").await?;
+            let limit = batch_name(first_kept.after);
+            paths.extend(
+                names
+                    .iter()
+                    .filter(|it| **it < limit)
+                    .map(|name| format!("{folder}/{name}")),
+            );
+        }
+        for paths in paths.chunks(REQUESTS_AT_ONCE) {
+            futures::future::try_join_all(paths.iter().map(|it| self.place.delete(it))).await?;
+        }
+        self.place.delete_folder("restores").await
+    }
+}

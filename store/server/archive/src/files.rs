@@ -1,0 +1,266 @@
+//! Reads and writes the files of an archive.
+
+use bytes::Bytes;
+use prost::Message;
+use tinykv_backup::file::sha256;
+use tinykv_backup::{Error, Keys, Location};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::archive::{Base, Batch, Segment};
+use tinykv_proto::backup::File;
+
+use crate::BaseName;
+use crate::ranges::Positions;
+
+/// The kind of contents that the marker names.
+const CONTENTS: &str = "an archive (format 1)";
+
+const HASH_LEN: usize = 64;
+
+/// Maximum size of a file after decompression.
+const TEXT_BYTES_MAX: u64 = 512 << 20;
+
+/// An archive in a directory or a bucket. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Archive {
+    /// The storage.
+    pub place: Location,
+}
+
+impl Archive {
+    /// Each batch with a multiple of this number has all positions.
+    pub const FULL_BATCH_INTERVAL: u64 = 64;
+
+    /// Opens an existing archive.
+    pub async fn open(place: Location) -> Result<Archive, Error> {
+        match place.contents().await? {
+            contents if contents == CONTENTS => Ok(Archive { place }),
+            other => Err(Error::Refused(format!(
+                "{} holds {other}, not {CONTENTS}: give the URL of `archive start`",
+                place.url()
+            ))),
+        }
+    }
+
+    /// Creates or opens a cluster's archive, and checks that its storage has conditional writes.
+    pub async fn claim(place: Location, cluster_id: u64) -> Result<Archive, Error> {
+        place.claim_for(CONTENTS, cluster_id).await?;
+        place.put("probe", "1".into()).await?;
+        if place.create("probe", "2".into()).await? {
+            return Err(Error::Refused(format!(
+                "{} ignores conditional writes, which an archive needs: upgrade the storage",
+                place.url()
+            )));
+        }
+        Ok(Archive { place })
+    }
+
+    /// Returns the numbers of the batches above `after`, in order.
+    pub async fn batch_numbers(&self, after: u64) -> Result<Vec<u64>, Error> {
+        let names = self.names("batches", &batch_name(after)).await?;
+        Ok(names.iter().filter_map(|it| it.parse().ok()).collect())
+    }
+
+    /// Returns whether a batch exists.
+    pub async fn has_batch(&self, number: u64) -> Result<bool, Error> {
+        Ok(self.place.head(&batch_path(number)).await?.is_some())
+    }
+
+    /// Reads a batch. Returns `None` if it is missing or damaged.
+    pub async fn find_batch(&self, number: u64) -> Result<Option<Batch>, Error> {
+        Ok(self
+            .read::<Batch>(&batch_path(number))
+            .await?
+            .filter(|it| !it.cuts.is_empty()))
+    }
+
+    /// Reads a batch that should exist, and otherwise marks a gap.
+    pub async fn batch(&self, number: u64) -> Result<Batch, Error> {
+        match self.find_batch(number).await? {
+            Some(batch) => Ok(batch),
+            None => Err(self.damage(&batch_name(number), &batch_path(number)).await),
+        }
+    }
+
+    /// Reads a batch, and adds the positions and the configuration that it inherits. Returns `None` if
+    /// one of the batches is missing or damaged.
+    pub async fn full_batch(&self, number: u64) -> Result<Option<Batch>, Error> {
+        let mut chain: Vec<Batch> = Vec::new();
+        while chain.last().is_none_or(|it| !it.is_full) {
+            let Some(batch) = self.find_batch(number - chain.len() as u64).await? else {
+                return Ok(None);
+            };
+            chain.push(Batch {
+                segments: Vec::new(),
+                ..batch
+            });
+        }
+        let mut positions = Positions::default();
+        for batch in chain.iter_mut().rev() {
+            positions.advance(&batch.positions.drain(..).collect());
+        }
+        Ok(Some(Batch {
+            positions: positions.iter().cloned().collect(),
+            configuration: chain.iter().find_map(|it| it.configuration.clone()),
+            ..chain.swap_remove(0)
+        }))
+    }
+
+    /// Creates a batch, and returns whether its number was free.
+    pub async fn append(&self, number: u64, batch: &Batch) -> Result<bool, Error> {
+        if batch.is_first && number > 1 {
+            self.mark_gap(&batch_name(number)).await?;
+        }
+        if planted(Mutant::BatchOverwritten) {
+            return self.write(&batch_path(number), batch).await.map(|()| true);
+        }
+        self.place
+            .create(&batch_path(number), self.encode(batch))
+            .await
+    }
+
+    /// Reads a base that should exist, and otherwise marks it as damaged.
+    pub async fn base(&self, name: &BaseName) -> Result<Base, Error> {
+        match self.read(&name.path()).await? {
+            Some(base) => Ok(base),
+            None => Err(self.damage(&name.to_string(), &name.path()).await),
+        }
+    }
+
+    /// Stores the file of a segment. Batch 0 stands for a base.
+    pub async fn write_file(
+        &self,
+        batch: u64,
+        segment: &Segment,
+        contents: Bytes,
+    ) -> Result<(), Error> {
+        match batch {
+            0 => {
+                let file = File {
+                    size: contents.len() as u64,
+                    ..base_file(segment)
+                };
+                self.place.write_file(&file, contents).await.map(drop)
+            }
+            _ => self.place.put(&file_path(batch, segment), contents).await,
+        }
+    }
+
+    /// Returns the stored bytes of a segment's file, or none if it is missing.
+    pub async fn read_file(&self, batch: u64, segment: &Segment) -> Result<Bytes, Error> {
+        Ok(self
+            .place
+            .get(&file_path(batch, segment))
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// Returns the id of the key that encrypts a batch, or 0 if it is plain.
+    pub async fn key_id(&self, batch: u64) -> Result<u64, Error> {
+        let stored = self
+            .place
+            .get(&batch_path(batch))
+            .await?
+            .unwrap_or_default();
+        Ok(Keys::id_of(stored.get(HASH_LEN..).unwrap_or_default()))
+    }
+
+    /// Verifies, decrypts and decompresses stored bytes. Returns `None` if they are damaged.
+    pub fn unpack(&self, hash: &[u8], stored: Bytes) -> Result<Option<Bytes>, Error> {
+        if sha256(&stored).as_bytes() != hash {
+            return Ok(None);
+        }
+        Ok(self
+            .place
+            .keys()
+            .decrypt(stored, self.place.url())?
+            .and_then(|packed| {
+                let size = zstd::zstd_safe::get_frame_content_size(&packed).ok()??;
+                Some(
+                    zstd::bulk::decompress(&packed, size.min(TEXT_BYTES_MAX) as usize)
+                        .ok()?
+                        .into(),
+                )
+            }))
+    }
+
+    /// Marks the batch or `base` of a damaged file, and returns the error for it.
+    pub async fn mark_damaged(&self, batch: u64, base: &str, segment: &Segment) -> Error {
+        let path = file_path(batch, segment);
+        if batch > 0 {
+            return self.damage(&batch_name(batch), &path).await;
+        }
+        let _is_worded_for_backups = self.place.mark_damaged(&base_file(segment)).await;
+        self.damage(base, &path).await
+    }
+
+    /// Writes a message.
+    pub async fn write(&self, path: &str, message: &impl Message) -> Result<(), Error> {
+        self.place.put(path, self.encode(message)).await
+    }
+
+    /// Reads a message. Returns `None` if it is missing or damaged.
+    pub(crate) async fn read<M: Message + Default>(&self, path: &str) -> Result<Option<M>, Error> {
+        let mut stored = self.place.get(path).await?.unwrap_or_default();
+        let hash = stored.split_to(stored.len().min(HASH_LEN));
+        Ok(self
+            .unpack(&hash, stored)?
+            .and_then(|text| M::decode(text).ok()))
+    }
+
+    /// Returns the sorted names in a folder, from the first after `offset` on.
+    pub(crate) async fn names(&self, folder: &str, offset: &str) -> Result<Vec<String>, Error> {
+        let paths = self.place.paths(folder, offset).await?;
+        Ok(paths
+            .iter()
+            .filter_map(|it| Some(it.get(folder.len() + 1..)?.to_owned()))
+            .collect())
+    }
+
+    fn encode(&self, message: &impl Message) -> Bytes {
+        let stored = pack(&message.encode_to_vec(), self.place.keys());
+        [sha256(&stored).as_bytes(), &stored].concat().into()
+    }
+
+    async fn mark_gap(&self, name: &str) -> Result<(), Error> {
+        self.place.put(&format!("gaps/{name}"), Bytes::new()).await
+    }
+
+    async fn damage(&self, owner: &str, path: &str) -> Error {
+        let _the_credentials_may_only_read = self.mark_gap(owner).await;
+        Error::Refused(format!(
+            "{}/{path} is damaged or missing, which leaves a gap",
+            self.place.url()
+        ))
+    }
+}
+
+/// Compresses and encrypts a file.
+pub(crate) fn pack(text: &[u8], keys: &Keys) -> Bytes {
+    keys.encrypt(
+        zstd::bulk::compress(text, 1)
+            .expect("any bytes can be compressed")
+            .into(),
+    )
+}
+
+pub(crate) fn batch_name(number: u64) -> String {
+    format!("{number:012}")
+}
+
+fn batch_path(number: u64) -> String {
+    format!("batches/{}", batch_name(number))
+}
+
+fn file_path(batch: u64, segment: &Segment) -> String {
+    match batch {
+        0 => format!("data/{}", segment.file),
+        _ => format!("changes/{}-{}", batch_name(batch), segment.file),
+    }
+}
+
+fn base_file(segment: &Segment) -> File {
+    File {
+        sha256: segment.file.clone(),
+        ..File::default()
+    }
+}
