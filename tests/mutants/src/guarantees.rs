@@ -175,6 +175,15 @@ impl Mutant {
             Mutant::UpkeepIgnoresPause => "B6",
             Mutant::SeriesSurvivesRecovery => "B8",
             Mutant::BatchOverwritten => "B5, B8",
+            Mutant::CaptureBeforeAllPaused => "B6",
+            Mutant::CutWithoutMajority => "B5",
+            Mutant::CutCountsNewLeader => "B6",
+            Mutant::CutIgnoresEpoch => "B5, B6",
+            Mutant::ReplayIgnoresVersion => "B7",
+            Mutant::TrimBeforeBatch => "B5",
+            Mutant::BaseUsedEarly => "B8",
+            Mutant::PromotionKeepsTime => "B7",
+            Mutant::SwitchOverMissesRegion => "B10",
         }
     }
 }

@@ -403,6 +403,24 @@ pub enum Mutant {
     SeriesSurvivesRecovery,
     /// A coordinator replaces a batch that another has written.
     BatchOverwritten,
+    /// Each store is captured as soon as it has paused.
+    CaptureBeforeAllPaused,
+    /// A leader's position counts without the terms of its voters.
+    CutWithoutMajority,
+    /// A leader that was elected during the pause counts for the cut.
+    CutCountsNewLeader,
+    /// A region that split or merged during the pause counts for the cut.
+    CutIgnoresEpoch,
+    /// A batch's segments are not ordered by the versions of their regions.
+    ReplayIgnoresVersion,
+    /// Records are trimmed before their batch exists.
+    TrimBeforeBatch,
+    /// A base is offered from a cut that is older than some of its parts.
+    BaseUsedEarly,
+    /// A promoted cluster's timestamps do not skip past those of the cut.
+    PromotionKeepsTime,
+    /// A switch-over seals only the first region, and its cut does not check the others.
+    SwitchOverMissesRegion,
 }
 
 impl Mutant {
@@ -591,6 +609,15 @@ impl Mutant {
         Mutant::UpkeepIgnoresPause,
         Mutant::SeriesSurvivesRecovery,
         Mutant::BatchOverwritten,
+        Mutant::CaptureBeforeAllPaused,
+        Mutant::CutWithoutMajority,
+        Mutant::CutCountsNewLeader,
+        Mutant::CutIgnoresEpoch,
+        Mutant::ReplayIgnoresVersion,
+        Mutant::TrimBeforeBatch,
+        Mutant::BaseUsedEarly,
+        Mutant::PromotionKeepsTime,
+        Mutant::SwitchOverMissesRegion,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -39,6 +39,16 @@ mod files;
 pub mod ranges;
 mod segments;
 
+mod coordinator;
+mod cut;
+mod host;
+pub mod orders;
+mod primary;
+mod round;
+mod sweep;
+
 pub use catalog::{BaseName, Catalog, RestorePoint, Window};
+pub use coordinator::Coordinator;
 pub use files::Archive;
+pub use host::{Host, HostFuture, Lock, Timing};
 pub use segments::SegmentWriter;

@@ -1,0 +1,81 @@
+//! The coordinator's interface to its environment, which a store and the simulator implement.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tinykv_backup::{Error, Location};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
+use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
+
+use crate::ranges::Positions;
+
+/// A call of a [`Host`].
+pub type HostFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+/// The clock, the cluster and the storage.
+pub trait Host: Send + Sync {
+    /// Returns the monotonic time.
+    fn now(&self) -> Duration;
+
+    /// Sleeps for `time`.
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()>;
+
+    /// Calls placement.
+    fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse>;
+
+    /// Calls a store that placement has named.
+    fn store(&self, id: u64, request: ArchiveRequest) -> HostFuture<'_, ArchiveResponse>;
+
+    /// Tries to split the regions at some routing keys.
+    fn split(&self, borders: Vec<Bytes>) -> HostFuture<'_, ()>;
+
+    /// Opens a location.
+    fn open(&self, url: &str) -> Result<Location, Error>;
+
+    /// Runs `work` under a lock of the location.
+    fn with_lock<'a>(
+        &'a self,
+        place: &'a Location,
+        lock: Lock,
+        work: HostFuture<'a, ()>,
+    ) -> HostFuture<'a, ()>;
+
+    /// Shows a cut to the simulator, with the time at which its round began.
+    fn on_cut(&self, _began: Duration, _cut: &Cut, _positions: &Positions) {}
+}
+
+/// The locks of a location, which exclude each other.
+#[derive(Clone, Copy, Debug)]
+pub enum Lock {
+    /// For writing a base.
+    Writing,
+    /// For removing old files.
+    Removing,
+}
+
+/// The coordinator's intervals. The simulator sets shorter ones.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// Between cuts. Retries and polls take fractions of it.
+    pub cut: Duration,
+    /// Between batches with writes. A problem that lasts this long is reported.
+    pub batch: Duration,
+    /// Between batches without writes.
+    pub idle_batch: Duration,
+    /// Between bases.
+    pub base: Duration,
+    /// Pauses may take one part in this many of the time.
+    pub pause_divisor: u32,
+}
+
+impl Timing {
+    /// The intervals of real processes.
+    pub const STANDARD: Timing = Timing {
+        cut: Duration::from_secs(1),
+        batch: Duration::from_secs(5),
+        idle_batch: Duration::from_secs(60),
+        base: Duration::from_secs(24 * 3600),
+        pause_divisor: 100,
+    };
+}

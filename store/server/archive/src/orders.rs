@@ -1,0 +1,144 @@
+//! The changes that an operator makes to placement's record. Pure.
+
+use bytes::Bytes;
+use tinykv_backup::Error;
+use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Role, Source, Target};
+
+use crate::BaseName;
+
+/// Starts archiving, or changes the options of the current archive.
+pub fn start(record: &mut Record, target: &Target) -> Result<(), Error> {
+    require_primary(record)?;
+    match record.target.replace(target.clone()) {
+        Some(old) if old.url != target.url => refuse(&format!(
+            "this cluster archives to {}: run `archive stop` first",
+            old.url
+        )),
+        Some(_) => Ok(()),
+        None => {
+            begin_series(record);
+            record.cut = None;
+            Ok(())
+        }
+    }
+}
+
+/// Stops archiving.
+pub fn stop(record: &mut Record) -> Result<(), Error> {
+    require_primary(record)?;
+    if record.target.take().is_some() {
+        begin_series(record);
+    }
+    Ok(())
+}
+
+/// Closes a primary to clients. It becomes a standby once all its writes are archived.
+pub fn switch_over(record: &mut Record) -> Result<(), Error> {
+    if record.role() == Role::SwitchingOver
+        || record.role() == Role::Standby && record.cut.is_some_and(|it| it.is_sealed)
+    {
+        return Ok(());
+    }
+    require_primary(record)?;
+    if record.target.is_none() || record.batch == 0 || !record.error.is_empty() {
+        return refuse("a switch-over needs a working archive: see `archive status`");
+    }
+    record.set_role(Role::SwitchingOver);
+    record.is_entered = false;
+    Ok(())
+}
+
+/// Makes a cluster remove all its keys, load a base, and replay up to the cut `until` unless that is 0.
+pub fn load(record: &mut Record, url: &str, base: BaseName, until: u64, prefixes: &[Bytes]) {
+    begin_series(record);
+    record.set_role(Role::Standby);
+    (record.target, record.cut) = (None, None);
+    record.source = Some(Source {
+        url: url.to_owned(),
+        until,
+        prefixes: prefixes.to_vec(),
+        base: base.to_string(),
+        needed: Some(Cut {
+            timestamp: base.timestamp,
+            ..Cut::default()
+        }),
+        ..Source::default()
+    });
+}
+
+/// Makes a standby follow the archive of a cluster that was promoted at its own cut. `first` is batch 1.
+pub fn continue_in(record: &mut Record, url: &str, first: &Batch, until: u64) -> Result<(), Error> {
+    if !is_at_cut(record) || record.cut.is_none_or(|it| it.timestamp != first.continues) {
+        return refuse(&format!(
+            "{url} does not continue from this standby's state: see `standby status`"
+        ));
+    }
+    // The new primary has accepted writes since that cut.
+    record.cut = record.cut.map(|cut| Cut {
+        is_sealed: false,
+        ..cut
+    });
+    begin_series(record);
+    record.source = Some(Source {
+        url: url.to_owned(),
+        until,
+        series: first.series,
+        ..Source::default()
+    });
+    Ok(())
+}
+
+/// Promotes a standby, which then archives to `target`. If forced, also reopens a former primary.
+pub fn promote(
+    record: &mut Record,
+    promotion: Promotion,
+    target: Option<&Target>,
+) -> Result<(), Error> {
+    match (record.role(), &mut record.source) {
+        (Role::Standby, Some(source)) => source.set_promotion(promotion),
+        (Role::SwitchingOver | Role::Fenced, _) if promotion == Promotion::Forced => {
+            begin_series(record);
+            record.set_role(Role::Primary);
+            (record.origin, record.cut) = (None, None);
+        }
+        (Role::SwitchingOver | Role::Fenced, _) => {
+            return refuse("another cluster may accept writes: --force reopens this one anyway");
+        }
+        _ => return refuse("this cluster is not a standby"),
+    }
+    record.target = target.cloned();
+    record.error.clear();
+    Ok(())
+}
+
+/// Returns whether all regions of a standby are at the record's cut.
+pub fn is_at_cut(record: &Record) -> bool {
+    let needed = record
+        .source
+        .as_ref()
+        .map(|it| it.needed.unwrap_or_default());
+    needed
+        .zip(record.cut)
+        .is_some_and(|(needed, cut)| needed.timestamp <= cut.timestamp)
+}
+
+/// Asks the coordinator for a new series, which continues nothing.
+pub(crate) fn begin_series(record: &mut Record) {
+    (record.series, record.is_entered, record.is_suspended) = (0, false, false);
+    (record.batch, record.restorable_from) = (0, 0);
+    record.error.clear();
+    if let Some(origin) = &mut record.origin {
+        origin.is_continued = false;
+    }
+}
+
+fn require_primary(record: &Record) -> Result<(), Error> {
+    match record.role() {
+        Role::Primary => Ok(()),
+        _ => refuse("this cluster is not a primary: see `standby status`"),
+    }
+}
+
+fn refuse(sentence: &str) -> Result<(), Error> {
+    Err(Error::Refused(sentence.to_owned()))
+}

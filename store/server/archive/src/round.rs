@@ -1,0 +1,164 @@
+//! The messages of one cut: a survey, a pause of the stores that have answered, and a second survey.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::archive::archive_request::Step;
+use tinykv_proto::archive::{ArchiveResponse, Survey};
+
+use crate::coordinator::Coordinator;
+use crate::cut::{Capture, NoCut, StoreView, decide};
+use crate::ranges::Positions;
+
+/// The time limit of a pause is three round trips, and at least this.
+const PAUSE_LIMIT_MIN: Duration = Duration::from_millis(80);
+
+/// A round continues without a store after this time, if the others suffice.
+const PROMPT_TIME: Duration = Duration::from_millis(50);
+
+/// The reason that a round has no cut.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RoundError {
+    NoCut(NoCut),
+    /// The journal of this store has reached its limit.
+    JournalFull(u64),
+}
+
+/// The rounds of one attempt.
+pub(crate) struct Rounds<'a> {
+    coordinator: &'a Coordinator<'a>,
+    views: BTreeMap<u64, StoreView>,
+    /// The length of the last round's pause.
+    pub(crate) paused: Duration,
+}
+
+impl<'a> Rounds<'a> {
+    pub(crate) fn new(coordinator: &'a Coordinator<'a>) -> Rounds<'a> {
+        Rounds {
+            coordinator,
+            views: BTreeMap::new(),
+            paused: Duration::ZERO,
+        }
+    }
+
+    /// Takes a cut. Returns `None`, and pauses nothing, if the `last` one is still current.
+    pub(crate) async fn take(
+        &mut self,
+        last: Option<&Positions>,
+    ) -> Result<Option<Capture>, RoundError> {
+        self.paused = Duration::ZERO;
+        let (stores, round_trip) = self.survey().await?;
+        if last == Some(&self.decide(&stores)?.positions) {
+            return Ok(None);
+        }
+        let (coordinator, views) = (self.coordinator, &self.views);
+        let (began, limit) = (coordinator.host.now(), PAUSE_LIMIT_MIN.max(3 * round_trip));
+        let pause = |store: u64| {
+            coordinator.call_within(limit, store, Step::PauseUs(limit.as_micros() as u64))
+        };
+        let mut pauses = Vec::new();
+        if !planted(Mutant::CaptureBeforeAllPaused) {
+            pauses = join_all(stores.iter().map(|it| pause(*it))).await;
+        }
+        self.paused = coordinator.host.now().saturating_sub(began);
+        let capture = |(at, &store): (usize, &u64)| {
+            let paused = pauses.get(at).cloned();
+            async move {
+                let paused = match paused {
+                    Some(paused) => paused,
+                    None => pause(store).await,
+                };
+                let survey = Survey {
+                    known: views[&store].token,
+                    pause: paused?.token,
+                };
+                let limit = limit + coordinator.timing.cut;
+                Some((
+                    store,
+                    coordinator
+                        .call_within(limit, store, Step::Survey(survey))
+                        .await?,
+                ))
+            }
+        };
+        let captures = Vec::from_iter(stores.iter().enumerate().map(capture));
+        let mut captured = Vec::new();
+        for (store, survey) in join_all(captures).await.into_iter().flatten() {
+            self.views.entry(store).or_default().on_captured(survey);
+            captured.push(store);
+        }
+        self.decide(&captured).map(Some)
+    }
+
+    /// Surveys all stores. Returns those that have answered, and the longest time that one took.
+    pub(crate) async fn survey(&mut self) -> Result<(Vec<u64>, Duration), RoundError> {
+        let coordinator = self.coordinator;
+        let (stores, began) = (coordinator.stores(), coordinator.host.now());
+        self.views.retain(|store, _| stores.contains(store));
+        let mut calls = FuturesUnordered::new();
+        for store in stores {
+            let step = Step::Survey(Survey {
+                known: self.views.entry(store).or_default().token,
+                pause: 0,
+            });
+            calls.push(async move {
+                (
+                    store,
+                    coordinator
+                        .call_within(2 * coordinator.timing.cut, store, step)
+                        .await,
+                )
+            });
+        }
+        let (mut answered, mut round_trip, mut largest) = (Vec::new(), Duration::ZERO, 0);
+        loop {
+            let answer = tokio::select! {
+                biased;
+                answer = calls.next() => answer,
+                () = coordinator.host.sleep(PROMPT_TIME) => match self.decide(&answered) {
+                    Ok(_) => None,
+                    Err(_) => continue,
+                },
+            };
+            match answer {
+                Some((store, Some(survey))) if survey.is_journal_full => {
+                    return Err(RoundError::JournalFull(store));
+                }
+                Some((store, Some(survey))) => {
+                    round_trip = coordinator.host.now().saturating_sub(began);
+                    largest = survey.journal_bytes.max(largest);
+                    self.views.entry(store).or_default().on_ready(survey);
+                    answered.push(store);
+                }
+                Some((_, None)) => {}
+                None => break,
+            }
+        }
+        *coordinator.journal_bytes.lock() = largest;
+        Ok((answered, round_trip))
+    }
+
+    fn decide(&self, stores: &[u64]) -> Result<Capture, RoundError> {
+        let views = Vec::from_iter(stores.iter().map(|it| &self.views[it]));
+        decide(self.coordinator.record().series, &views).map_err(RoundError::NoCut)
+    }
+}
+
+impl Coordinator<'_> {
+    async fn call_within(
+        &self,
+        limit: Duration,
+        store: u64,
+        step: Step,
+    ) -> Option<ArchiveResponse> {
+        tokio::select! {
+            biased;
+            response = self.call(store, self.request("", step)) => response.ok(),
+            () = self.host.sleep(limit) => None,
+        }
+    }
+}
