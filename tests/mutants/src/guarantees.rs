@@ -184,6 +184,7 @@ impl Mutant {
             Mutant::BaseUsedEarly => "B8",
             Mutant::PromotionKeepsTime => "B7",
             Mutant::SwitchOverMissesRegion => "B10",
+            Mutant::PromotionInMidBatch => "B7",
         }
     }
 }

@@ -421,6 +421,8 @@ pub enum Mutant {
     PromotionKeepsTime,
     /// A switch-over seals only the first region, and its cut does not check the others.
     SwitchOverMissesRegion,
+    /// A standby is promoted while only some regions have replayed a batch.
+    PromotionInMidBatch,
 }
 
 impl Mutant {
@@ -618,6 +620,7 @@ impl Mutant {
         Mutant::BaseUsedEarly,
         Mutant::PromotionKeepsTime,
         Mutant::SwitchOverMissesRegion,
+        Mutant::PromotionInMidBatch,
     ];
 
     /// Returns the mutant with this name, ignoring case.

@@ -93,6 +93,7 @@ impl<'a> Coordinator<'a> {
             (Role::Primary | Role::SwitchingOver, Some(target)) => {
                 Box::pin(self.write_archive(target)).await
             }
+            (Role::Standby, _) => Box::pin(self.follow()).await,
             _ => std::future::pending().await,
         }
     }

@@ -45,6 +45,7 @@ mod host;
 pub mod orders;
 mod primary;
 mod round;
+mod standby;
 mod sweep;
 
 pub use catalog::{BaseName, Catalog, RestorePoint, Window};

@@ -1,0 +1,334 @@
+//! Replays an archive into a standby, and promotes it.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tinykv_backup::Error;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::archive::archive_request::Step;
+use tinykv_proto::archive::{Batch, Origin, Promotion, Replay, Role, Segment, Source};
+
+use crate::coordinator::{Activity, Coordinator};
+use crate::orders::{begin_series, is_at_cut};
+use crate::{Archive, BaseName};
+
+/// Maximum number of batches that are replayed together.
+const BATCHES_MAX: u64 = 64;
+
+/// Limits of one request to the stores.
+const REQUEST_BYTES_MAX: u64 = 512 << 20;
+const REQUEST_SEGMENTS_MAX: usize = 4096;
+
+/// The outcome of one step.
+enum Progress {
+    Advanced,
+    /// The archive has nothing further for now.
+    CaughtUp,
+    /// The standby has closed the archive.
+    Fenced,
+}
+
+/// A standby's attempt.
+struct Standby<'a> {
+    coordinator: &'a Coordinator<'a>,
+    /// The number of batches to read next. It doubles with each success.
+    batches: u64,
+    /// The time from which a missing batch is looked for in a listing again.
+    list_at: Duration,
+}
+
+impl Coordinator<'_> {
+    /// Follows the record's source until the standby is promoted.
+    pub(crate) async fn follow(&self) -> Result<(), Error> {
+        let mut standby = Standby {
+            coordinator: self,
+            batches: 1,
+            list_at: Duration::ZERO,
+        };
+        let promotion = standby.source().promotion();
+        loop {
+            if promotion != Promotion::NotRequested
+                && planted(Mutant::PromotionInMidBatch)
+                && self.record().cut.is_some()
+            {
+                self.update(&|it| it.source.get_or_insert_default().needed = None)
+                    .await?;
+                return standby.promote(Progress::CaughtUp).await;
+            }
+            let progress = Box::pin(standby.step()).await;
+            if progress.is_ok() {
+                self.on_success(Activity::Batch);
+            }
+            match progress {
+                Ok(Progress::Advanced) => {}
+                Ok(progress) if promotion != Promotion::NotRequested => {
+                    return standby.promote(progress).await;
+                }
+                Ok(_) => self.host.sleep(self.timing.cut / 2).await,
+                Err(error @ Error::Unavailable(_)) => return Err(error),
+                Err(error) => {
+                    let is_lasting =
+                        self.on_failure(Activity::Batch, &error) && standby.batches == 1;
+                    if is_lasting && promotion == Promotion::Forced && standby.is_loaded() {
+                        tracing::warn!("the standby is promoted without its archive: {error}");
+                        return standby.promote(Progress::CaughtUp).await;
+                    }
+                    (standby.batches, standby.list_at) = (1, Duration::ZERO);
+                    self.back_off(Activity::Batch, &error).await;
+                }
+            }
+        }
+    }
+}
+
+impl Standby<'_> {
+    fn source(&self) -> Source {
+        self.coordinator.record().source.unwrap_or_default()
+    }
+
+    /// Returns whether the standby has been at a cut.
+    fn is_loaded(&self) -> bool {
+        let first = BaseName::parse(&self.source().base).map_or(0, |it| it.timestamp);
+        self.coordinator
+            .record()
+            .cut
+            .is_some_and(|it| it.timestamp >= first)
+    }
+
+    async fn step(&mut self) -> Result<Progress, Error> {
+        let (coordinator, source, record) =
+            (self.coordinator, self.source(), self.coordinator.record());
+        let is_promoting = source.promotion() != Promotion::NotRequested;
+        if source.until != 0 && record.cut.is_some_and(|it| it.timestamp >= source.until) {
+            if is_promoting {
+                self.check_regions().await?;
+            }
+            return Ok(Progress::CaughtUp);
+        }
+        let archive = coordinator.open(&source.url).await?;
+        if let Some(name) = BaseName::parse(&source.base).filter(|_| source.series == 0) {
+            return self
+                .load_base(&archive, name)
+                .await
+                .map(|()| Progress::Advanced);
+        }
+        let next = record.batch + 1;
+        let found =
+            try_join_all((next..next + self.batches).map(|it| archive.find_batch(it))).await?;
+        let mut batches = Vec::from_iter(found.into_iter().map_while(|it| it));
+        self.batches = (2 * batches.len() as u64).clamp(1, BATCHES_MAX);
+        if let Some(first) = batches.first() {
+            if first.closed_by == coordinator.cluster_id() {
+                return Ok(Progress::Fenced);
+            }
+            self.check_batch(first)?;
+            batches.truncate(
+                batches
+                    .iter()
+                    .take_while(|it| self.check_batch(it).is_ok())
+                    .count(),
+            );
+            return self
+                .replay_batches(next, batches)
+                .await
+                .map(|()| Progress::Advanced);
+        }
+        if is_promoting || coordinator.host.now() >= self.list_at {
+            self.list_at = coordinator.host.now() + 4 * coordinator.timing.batch;
+            if !is_at_cut(&record)
+                || source.until != 0
+                || !archive.batch_numbers(record.batch).await?.is_empty()
+            {
+                return archive.batch(next).await.map(|_| Progress::Advanced);
+            }
+        }
+        if !is_promoting {
+            return Ok(Progress::CaughtUp);
+        }
+        self.check_regions().await?;
+        archive.place.check_encryption().await?;
+        let last = Batch {
+            series: source.series,
+            cuts: Vec::from_iter(record.cut),
+            closed_by: coordinator.cluster_id(),
+            successor: record.target.unwrap_or_default().url,
+            // The old primary must be able to read it, whatever has become of earlier batches.
+            is_full: true,
+            configuration: archive
+                .full_batch(record.batch)
+                .await?
+                .and_then(|it| it.configuration),
+            ..Batch::default()
+        };
+        archive
+            .append(next, &last)
+            .await
+            .map(|_| Progress::Advanced)
+    }
+
+    /// Fails if a batch does not continue the standby's state.
+    fn check_batch(&self, batch: &Batch) -> Result<(), Error> {
+        let problem = match (batch.closed_by, &batch.successor[..]) {
+            (0, _) if batch.series == self.source().series => {
+                return self.check_version(batch.cluster_version);
+            }
+            (0, _) => "the archive has a gap: `standby reload` loads its newest base".to_owned(),
+            (_, "") => "another cluster was promoted, and writes no archive".to_owned(),
+            (_, url) => format!("another cluster was promoted: run `standby follow {url}`"),
+        };
+        Err(Error::Refused(problem))
+    }
+
+    fn check_version(&self, needed: u32) -> Result<(), Error> {
+        if self.coordinator.known.lock().cluster_version < needed {
+            return Err(Error::Refused(format!(
+                "the archive needs cluster version {needed}: upgrade the standby"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if a region has lost replayed writes.
+    async fn check_regions(&self) -> Result<(), Error> {
+        self.send(Replay::default()).await
+    }
+
+    async fn load_base(&self, archive: &Archive, name: BaseName) -> Result<(), Error> {
+        let base = archive.base(&name).await?;
+        self.check_version(base.cluster_version)?;
+        if self.source().prefixes.is_empty() && !base.borders.is_empty() {
+            self.coordinator.host.split(base.borders).await?;
+        }
+        self.apply(&Vec::from_iter(numbered(0, base.segments)))
+            .await?;
+        self.coordinator
+            .update(&|it| {
+                (it.batch, it.source.get_or_insert_default().series) = (base.after, base.series)
+            })
+            .await
+    }
+
+    async fn replay_batches(&self, first: u64, batches: Vec<Batch>) -> Result<(), Error> {
+        let (coordinator, until) = (self.coordinator, self.source().until);
+        let (mut segments, mut whole, mut cut) = (Vec::new(), first - 1, None);
+        for (number, batch) in (first..).zip(batches) {
+            let cuts = batch
+                .cuts
+                .partition_point(|it| until == 0 || it.timestamp <= until);
+            segments.extend(numbered(number, batch.segments).filter(|it| (it.cut as usize) < cuts));
+            cut = batch.cuts[..cuts].last().copied().or(cut);
+            if cuts < batch.cuts.len() {
+                break;
+            }
+            whole = number;
+        }
+        let cut = cut.ok_or_else(|| {
+            Error::Refused("the archive no longer has the requested cut".to_owned())
+        })?;
+        // Damage must stop the standby at a cut.
+        for part in requests(&segments) {
+            self.send(Replay {
+                segments: part.to_vec(),
+                only_checks: true,
+                ..Replay::default()
+            })
+            .await?;
+        }
+        if !segments.is_empty()
+            && self
+                .source()
+                .needed
+                .is_none_or(|it| it.timestamp < cut.timestamp)
+        {
+            coordinator
+                .update(&|it| it.source.get_or_insert_default().needed = Some(cut))
+                .await?;
+        }
+        self.apply(&segments).await?;
+        coordinator
+            .update(&|it| (it.batch, it.cut) = (whole, Some(cut)))
+            .await
+    }
+
+    async fn apply(&self, segments: &[Segment]) -> Result<(), Error> {
+        let watermarks = self.coordinator.record().cut.and_then(|it| it.watermarks);
+        for part in requests(segments) {
+            self.send(Replay {
+                segments: part.to_vec(),
+                watermarks,
+                ..Replay::default()
+            })
+            .await?;
+            let bytes: u64 = part.iter().map(|it| u64::from(it.len)).sum();
+            self.coordinator
+                .update(&|it| it.source.get_or_insert_default().replayed_bytes += bytes)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, replay: Replay) -> Result<(), Error> {
+        let Source {
+            url,
+            base,
+            prefixes,
+            ..
+        } = self.source();
+        let request = self.coordinator.request(
+            &url,
+            Step::Replay(Replay {
+                base,
+                prefixes,
+                ..replay
+            }),
+        );
+        self.coordinator
+            .sweep(Activity::Batch, &request, &mut |_| {})
+            .await
+    }
+
+    async fn promote(&self, progress: Progress) -> Result<(), Error> {
+        let record = self.coordinator.record();
+        let is_torn = !is_at_cut(&record) || self.check_regions().await.is_err();
+        let origin = Origin {
+            cut: if is_at_cut(&record) {
+                record.cut
+            } else {
+                self.source().needed
+            },
+            is_continued: !is_torn,
+            has_fenced: matches!(progress, Progress::Fenced),
+            is_torn,
+        };
+        self.coordinator
+            .update(&|it| {
+                begin_series(it);
+                it.set_role(Role::Primary);
+                (it.source, it.cut, it.origin) = (None, None, Some(origin));
+            })
+            .await
+    }
+}
+
+fn numbered(batch: u64, segments: Vec<Segment>) -> impl Iterator<Item = Segment> {
+    segments
+        .into_iter()
+        .zip(0..)
+        .map(move |(it, index)| Segment { batch, index, ..it })
+}
+
+/// Divides segments among requests.
+fn requests(mut segments: &[Segment]) -> Vec<&[Segment]> {
+    let mut parts = Vec::new();
+    while !segments.is_empty() {
+        let mut bytes = 0;
+        let fitting = segments.iter().take(REQUEST_SEGMENTS_MAX).take_while(|it| {
+            bytes += u64::from(it.len);
+            bytes <= REQUEST_BYTES_MAX
+        });
+        let (part, rest) = segments.split_at(fitting.count().max(1));
+        parts.push(part);
+        segments = rest;
+    }
+    parts
+}
