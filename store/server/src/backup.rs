@@ -27,7 +27,6 @@ use tinykv_process::security::Session;
 use crate::mvcc::MvccService;
 use crate::raw::RawService;
 use crate::serve::call::Service;
-use crate::serve::routing::RegionError;
 use crate::serve::{Calls, ServeError};
 use crate::units::UnitService;
 
@@ -73,19 +72,6 @@ impl Deref for BackupService {
 
     fn deref(&self) -> &Calls {
         &self.raw
-    }
-}
-
-impl BackupService {
-    async fn on_pool<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, ServeError> + Send + 'static,
-    ) -> Result<T, ServeError> {
-        self.shared
-            .platform
-            .on_pool(work)
-            .await
-            .map_err(|_closed| RegionError::StaleCommand)?
     }
 }
 

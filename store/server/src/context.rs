@@ -15,6 +15,7 @@ pub mod placement;
 pub mod platform;
 pub(crate) mod state_copy;
 pub mod task_failures;
+pub(crate) mod throttle;
 
 use std::path::PathBuf;
 use std::sync::Arc;

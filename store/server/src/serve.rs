@@ -52,6 +52,7 @@ use admission::lanes::Lanes;
 use admission::{Admission, BacklogRule, Overload};
 use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
+use tinykv_lsm::LsmError;
 
 /// Executes client calls. Cheap to clone.
 #[derive(Clone)]
@@ -232,6 +233,18 @@ impl Calls {
         }
     }
 
+    /// Runs `work` on a thread that may block on disk I/O.
+    pub(crate) async fn on_pool<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ServeError> + Send + 'static,
+    ) -> Result<T, ServeError> {
+        self.shared
+            .platform
+            .on_pool(work)
+            .await
+            .map_err(|_closed| RegionError::StaleCommand)?
+    }
+
     /// Counts a call by its outcome.
     pub(crate) fn count<T>(&self, kind: Kind, outcome: &Result<T, ServeError>) {
         let ended = match outcome {
@@ -271,6 +284,12 @@ impl Calls {
     /// Returns the monotonic time at which the client stops waiting.
     pub(crate) fn deadline(&self, patience: Duration) -> Duration {
         self.shared.platform.now() + patience
+    }
+}
+
+impl From<LsmError> for ServeError {
+    fn from(error: LsmError) -> ServeError {
+        ViewError::from(error).into()
     }
 }
 

@@ -13,7 +13,7 @@ use tinykv_transaction::Timestamp;
 use super::BackupService;
 use super::pairs::Pairs;
 use super::source::Source;
-use crate::context::platform::Platform;
+use crate::context::throttle::Throttle;
 use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 
@@ -23,10 +23,6 @@ const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 /// A backup uses 1/N of a busy store's CPU. N grows with the write load, between these bounds.
 const CPU_DIVISOR_MIN: f64 = 40.0;
 const CPU_DIVISOR_MAX: f64 = 200.0;
-/// Number of recent writes per processor that increase N by one.
-const WRITES_PER_DIVISOR_STEP: f64 = 50.0;
-/// A store is busy if it has applied this many writes in the current and the previous second.
-const BUSY_WRITES: u64 = 100;
 
 impl Call for ExportRegionRequest {
     type Service = BackupService;
@@ -77,8 +73,11 @@ impl BackupService {
             stamp: source.stamp,
             files: Vec::new(),
         };
-        let (mut written_bytes, mut pace, version) =
-            (0, Throttle::new(platform), Timestamp(request.timestamp));
+        let (mut written_bytes, mut pace, version) = (
+            0,
+            Throttle::new(platform, CPU_DIVISOR_MIN..=CPU_DIVISOR_MAX),
+            Timestamp(request.timestamp),
+        );
         let mut families =
             VecDeque::from([Family::Raw, Family::KeyspaceRaw, Family::Transactional]);
         while let Some(family) = families.pop_front() {
@@ -120,45 +119,5 @@ impl BackupService {
             written_bytes,
             ..ExportRegionResponse::default()
         })
-    }
-}
-
-/// Throttles an export by sleeping between its turns while the store is busy.
-struct Throttle<'a> {
-    platform: &'a dyn Platform,
-    /// The engine's sequence number at the start of the previous and of the current second.
-    sequences: [u64; 2],
-    second_begun: Duration,
-    processors: f64,
-}
-
-impl Throttle<'_> {
-    fn new(platform: &dyn Platform) -> Throttle<'_> {
-        Throttle {
-            platform,
-            sequences: [platform.lsm().snapshot().sequence().0; 2],
-            second_begun: platform.env().now(),
-            processors: platform.processors() as f64,
-        }
-    }
-
-    async fn maybe_sleep(&mut self, worked: Duration) {
-        const SECOND: Duration = Duration::from_secs(1);
-        let (now, sequence) = (
-            self.platform.env().now(),
-            self.platform.lsm().snapshot().sequence().0,
-        );
-        if now >= self.second_begun + SECOND {
-            (self.sequences, self.second_begun) = ([self.sequences[1], sequence], now);
-        }
-        let writes = sequence.saturating_sub(self.sequences[0]);
-        if writes >= BUSY_WRITES {
-            let parts = (writes as f64 / self.processors / WRITES_PER_DIVISOR_STEP)
-                .clamp(CPU_DIVISOR_MIN, CPU_DIVISOR_MAX);
-            let factor = (parts / self.processors - 1.0).max(0.0);
-            self.platform
-                .sleep(worked.mul_f64(factor).min(SECOND))
-                .await;
-        }
     }
 }
