@@ -272,14 +272,7 @@ pub(crate) fn bound_after(key: &[u8]) -> Bytes {
 
 /// Returns the first key after all keys that begin with `prefix`; empty if there is none.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xFF {
-            end.push(last + 1);
-            break;
-        }
-    }
-    Bytes::from(end)
+    tinykv_keys::prefix_end(prefix).into()
 }
 
 /// Rejects a bound that exceeds the maximum key length. An empty bound means unbounded.

@@ -54,14 +54,7 @@ pub fn key_end(key: &[u8]) -> Bytes {
 /// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
 /// unbounded.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            break;
-        }
-    }
-    Bytes::from(end)
+    tinykv_keys::prefix_end(prefix).into()
 }
 
 #[cfg(test)]

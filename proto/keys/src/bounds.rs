@@ -168,6 +168,14 @@ impl fmt::Debug for Bounds<'_> {
     }
 }
 
+/// Returns the first key after all keys with a prefix, or an empty key if there is none.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    match prefix.iter().rposition(|it| *it < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+        None => Vec::new(),
+    }
+}
+
 /// Converts one boundary into a caller's view.
 fn bound_in_view(key_view: KeyView, boundary: &[u8]) -> Vec<u8> {
     if boundary.is_empty() {

@@ -238,6 +238,25 @@ pub fn region_ranges(bounds: &Bounds<'_>) -> Vec<EngineRange> {
         .collect()
 }
 
+/// Returns the ranges that hold the records of all user keys with a prefix, in order.
+pub fn prefix_ranges(prefix: &[u8]) -> [EngineRange; Kind::DATA.len()] {
+    let end = crate::prefix_end(prefix);
+    Kind::DATA.map(|kind| {
+        let bound = |key: &[u8]| match user_key(&[kind as u8]) {
+            Some(_) => tagged_key(kind, key),
+            None => tagged_key(kind, &encode_bound(key)),
+        };
+        EngineRange {
+            start: bound(prefix),
+            end: if end.is_empty() {
+                kind.range().end
+            } else {
+                bound(&end)
+            },
+        }
+    })
+}
+
 /// Returns the boundary at which to split a region so that this engine key's user key starts the
 /// upper part. All records of a user key stay together. Returns `None` for keys that no region
 /// holds.

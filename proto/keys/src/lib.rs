@@ -38,7 +38,7 @@ mod edges;
 pub mod engine;
 mod limits;
 
-pub use bounds::{Bounds, KeyView, OwnedBounds};
+pub use bounds::{Bounds, KeyView, OwnedBounds, prefix_end};
 
 // The former name. The variants of an enum cannot be imported through a type alias.
 #[doc(hidden)]
