@@ -22,6 +22,7 @@ STORE_LAYERS = [
     {"regions"},
     {"raw", "mvcc"},
     {"units"},
+    {"archive"},
     {"backup", "feed"},
     {"process"},
 ]

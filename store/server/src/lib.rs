@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | [`process`] | settings, startup and shutdown, the gRPC services, the list of background tasks |
 //! | [`backup`], [`feed`] | backups, restores and clones; change feeds |
+//! | [`archive`] | archives and standbys |
 //! | [`units`] | Redis's commands, transactions and scripts |
 //! | [`raw`], [`mvcc`] | raw keys, steps and raw transactions; MVCC transactions |
 //! | [`regions`] | heartbeats, orders, splits and consistency checks |
@@ -31,6 +32,7 @@
 //!   values, commands and responses ([`tinykv_machine::limits`]) are limited. At a limit, requests wait briefly and
 //!   are then refused.
 
+pub mod archive;
 pub mod backup;
 pub mod context;
 pub mod feed;

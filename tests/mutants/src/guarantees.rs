@@ -185,6 +185,12 @@ impl Mutant {
             Mutant::PromotionKeepsTime => "B7",
             Mutant::SwitchOverMissesRegion => "B10",
             Mutant::PromotionInMidBatch => "B7",
+            Mutant::ExpiredPauseAccepted => "B6",
+            Mutant::CutAtAppliedIndex => "B5",
+            Mutant::CutBeforeOwnCommit => "B5",
+            Mutant::CutCountsFrozenRegion => "B5",
+            Mutant::RetiredJournalSkipped => "B5",
+            Mutant::PrefixWithoutPrimaries => "B7",
         }
     }
 }

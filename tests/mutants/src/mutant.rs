@@ -423,6 +423,18 @@ pub enum Mutant {
     SwitchOverMissesRegion,
     /// A standby is promoted while only some regions have replayed a batch.
     PromotionInMidBatch,
+    /// A store reports positions although its pause has expired.
+    ExpiredPauseAccepted,
+    /// A cut takes a leader's applied index, although a follower may have applied more.
+    CutAtAppliedIndex,
+    /// A cut takes a new leader's commit index before an entry of its term is committed.
+    CutBeforeOwnCommit,
+    /// A cut takes the position of a region that is frozen for a merge.
+    CutCountsFrozenRegion,
+    /// A batch lacks the records of regions that have been merged away.
+    RetiredJournalSkipped,
+    /// A prefix is restored without the keys that decide its locks.
+    PrefixWithoutPrimaries,
 }
 
 impl Mutant {
@@ -621,6 +633,12 @@ impl Mutant {
         Mutant::PromotionKeepsTime,
         Mutant::SwitchOverMissesRegion,
         Mutant::PromotionInMidBatch,
+        Mutant::ExpiredPauseAccepted,
+        Mutant::CutAtAppliedIndex,
+        Mutant::CutBeforeOwnCommit,
+        Mutant::CutCountsFrozenRegion,
+        Mutant::RetiredJournalSkipped,
+        Mutant::PrefixWithoutPrimaries,
     ];
 
     /// Returns the mutant with this name, ignoring case.

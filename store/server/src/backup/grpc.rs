@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tinykv_backup::{Cluster, Error, Job, Location, Removal};
 use tinykv_process::security::Session;
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup as pb;
 use tinykv_proto::backup::backup_server::Backup;
 use tinykv_proto::backup::{Progress, StartRequest};
@@ -17,6 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status};
 
 use super::BackupService;
+use crate::archive::ArchiveService;
 use crate::context::StoreContext;
 use crate::context::background::leads_first_region;
 use crate::serve::call;
@@ -35,6 +37,7 @@ type LastBackup = (Arc<Job>, Option<Result<(), Error>>);
 #[derive(Clone)]
 pub(crate) struct Backups {
     calls: BackupService,
+    archive: ArchiveService,
     context: StoreContext,
     cluster: Arc<Cluster>,
     /// A single permit, held by the backup in progress.
@@ -46,6 +49,7 @@ pub(crate) struct Backups {
 impl Backups {
     pub(crate) fn new(
         calls: BackupService,
+        archive: ArchiveService,
         context: StoreContext,
         cluster: Cluster,
         memory: u64,
@@ -55,6 +59,7 @@ impl Backups {
         ));
         Backups {
             calls,
+            archive,
             context,
             cluster: Arc::new(cluster),
             backup_slot: Arc::new(Semaphore::new(1)),
@@ -248,6 +253,13 @@ impl Backup for Backups {
         }
         let _file = self.files.acquire().await;
         call::serve(&self.calls, request).await
+    }
+
+    async fn archive(
+        &self,
+        request: Request<ArchiveRequest>,
+    ) -> Result<Response<ArchiveResponse>, Status> {
+        call::serve(&self.archive, request).await
     }
 
     async fn moment(

@@ -12,6 +12,7 @@ use tinykv_proto::metapb;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
 use tinykv_transaction::Timestamp;
 use tinykv_types::workspace::StringForm;
+use tokio::sync::watch;
 
 use super::state_copy::StateCopyFile;
 
@@ -39,6 +40,8 @@ pub struct ClusterState {
     record: Arc<IdentityRecord>,
     /// Shared with each holder of [`ClusterState::keep_strings_whole`].
     whole_strings: Arc<()>,
+    /// Whether the cluster writes or follows an archive.
+    has_archive: watch::Sender<bool>,
 }
 
 impl ClusterState {
@@ -58,6 +61,7 @@ impl ClusterState {
             resolved_locally: AtomicU64::default(),
             record,
             whole_strings: Arc::default(),
+            has_archive: watch::Sender::default(),
         }
     }
 
@@ -155,6 +159,21 @@ impl ClusterState {
     pub(crate) fn set_gc_watermarks(&self, safe_point: u64, cleared: u64) {
         self.safe_point.fetch_max(safe_point, Ordering::Relaxed);
         self.cleared.fetch_max(cleared, Ordering::Relaxed);
+    }
+
+    /// Waits until the cluster has an archive, or until it has none.
+    pub(crate) async fn await_archive(&self, has_archive: bool) {
+        let _the_sender_is_here = self
+            .has_archive
+            .subscribe()
+            .wait_for(|it| *it == has_archive)
+            .await
+            .is_ok();
+    }
+
+    pub(crate) fn set_has_archive(&self, has_archive: bool) {
+        self.has_archive
+            .send_if_modified(|it| std::mem::replace(it, has_archive) != has_archive);
     }
 
     /// Returns whether placement answered the last heartbeat.

@@ -18,6 +18,7 @@ use tonic::service::Routes;
 use super::config::Settings;
 use super::hooks::StoreHooks;
 use super::services::Services;
+use crate::archive::coordinator;
 use crate::backup::cloning;
 use crate::backup::grpc::Backups;
 use crate::context::StoreContext;
@@ -29,7 +30,11 @@ use crate::serve::call::Service;
 /// Timeout for a backup's calls to placement.
 const CALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Starts the backup schedule. Returns the operator services together with the client services.
+/// Maximum size of a request, which may list the positions of all regions.
+const REQUEST_BYTES_MAX: usize = 64 << 20;
+
+/// Starts the backup schedule and the archive's coordinator.
+/// Returns the operator services together with the client services.
 pub(super) fn routes(
     services: &Services,
     context: &StoreContext,
@@ -54,21 +59,26 @@ pub(super) fn routes(
         .add_service(ActivityServer::new(Samples::new(activity, context.clone())))
         .add_service(RebuildServer::new(RebuildService(context.clone())))
         .add_service(ChangesServer::new(feed));
-    let link = Link::new_with(
-        &super::placement_addresses(settings),
-        CALL_TIME_MAX,
-        credentials.clone(),
-    );
+    let link = || {
+        Link::new_with(
+            &super::placement_addresses(settings),
+            CALL_TIME_MAX,
+            credentials.clone(),
+        )
+    };
     let backups = Backups::new(
         services.backup.clone(),
+        services.archive.clone(),
         context.clone(),
-        Cluster::new(link),
+        Cluster::new(link()),
         memory,
     );
     context.platform.spawn(
         "backup schedule",
         Box::pin(backups.clone().follow_schedule()),
     );
+    let archive = coordinator::run(context.clone(), Cluster::new(link()));
+    context.platform.spawn("archive", Box::pin(archive));
     let (cloned, context) = (services.backup.clone(), context.clone());
     let parent = Parent {
         data_dir: settings.data_dir.clone(),
@@ -80,6 +90,6 @@ pub(super) fn routes(
         seed: Box::new(move |request, path, _| cloning::seed(&cloned, &context, request, path)),
     };
     Ok(routes
-        .add_service(BackupServer::new(backups))
+        .add_service(BackupServer::new(backups).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(Clones::server(parent)))
 }

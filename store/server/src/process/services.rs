@@ -8,6 +8,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::{tikv_grpc, tinykv_grpc};
+use crate::archive::{ArchiveService, limits};
 use crate::backup::BackupService;
 use crate::context::StoreContext;
 use crate::context::platform::PlatformFuture;
@@ -32,6 +33,7 @@ pub struct Services {
     units: UnitService,
     feeds: FeedService,
     pub(super) backup: BackupService,
+    pub(super) archive: ArchiveService,
     pub(super) splitter: Arc<Splitter>,
 }
 
@@ -47,6 +49,7 @@ impl Services {
         let units = UnitService::new(raw.clone(), Arc::clone(&context.splitter), options);
         Services {
             feeds: FeedService::new(mvcc.clone(), Arc::clone(&context.feeds), tails),
+            archive: ArchiveService::new(Calls::clone(&raw)),
             backup: BackupService::new(raw.clone(), mvcc.clone(), units.clone()),
             raw,
             mvcc,
@@ -70,10 +73,14 @@ impl Services {
     pub fn local_tasks(
         &self,
         context: &StoreContext,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 2] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 3] {
         let sweeps = sweeper::run(context.clone(), Arc::clone(&self.raw.coordinated));
         [
             ("raw locks", Box::pin(sweeps)),
+            (
+                "archive limits",
+                Box::pin(limits::run(context.clone(), self.archive.clone())),
+            ),
             ("pages", Box::pin(garbage::run(context.clone()))),
         ]
     }
@@ -146,6 +153,7 @@ impl Service for Services {
             mvcc: self.mvcc.on_behalf_of(session.clone()),
             units: self.units.on_behalf_of(session.clone()),
             feeds: self.feeds.on_behalf_of(session.clone()),
+            archive: self.archive.on_behalf_of(session.clone()),
             backup: self.backup.on_behalf_of(session),
             splitter: Arc::clone(&self.splitter),
         }
@@ -173,6 +181,12 @@ impl AsRef<UnitService> for Services {
 impl AsRef<FeedService> for Services {
     fn as_ref(&self) -> &FeedService {
         &self.feeds
+    }
+}
+
+impl AsRef<ArchiveService> for Services {
+    fn as_ref(&self) -> &ArchiveService {
+        &self.archive
     }
 }
 

@@ -12,7 +12,7 @@ use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
 use tinykv_proto::kvrpcpb::Context;
-use tinykv_proto::{backup, kvrpcpb as pb, store};
+use tinykv_proto::{archive, backup, kvrpcpb as pb, store};
 use tinykv_raft::GroupId;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -266,6 +266,8 @@ macro_rules! routed_by_encoding {
         })*
     };
 }
+
+routed_by_encoding!(archive: ArchiveRequest => ArchiveResponse);
 
 routed_by_encoding!(backup:
     ExportRegionRequest => ExportRegionResponse,

@@ -6,7 +6,7 @@
 //! table.
 
 use tinykv_proto::kvrpcpb as pb;
-use tinykv_proto::{backup, errorpb, feed, store};
+use tinykv_proto::{archive, backup, errorpb, feed, store};
 
 use super::ErrorFields;
 
@@ -67,6 +67,7 @@ macro_rules! error_fields {
 }
 
 error_fields!(told:
+    archive::ArchiveResponse,
     backup::ExportRegionResponse,
     backup::RestoreFileResponse,
     pb::RawGetResponse,

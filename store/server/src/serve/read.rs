@@ -196,6 +196,19 @@ impl Calls {
         }))
     }
 
+    /// Returns a snapshot with all that the region has acknowledged, even if it is closed to clients.
+    pub(crate) async fn snapshot_as_leader(
+        &self,
+        target: &Target,
+        deadline: Duration,
+    ) -> Result<Snapshot, ServeError> {
+        let entry = self.check_local_leader(target)?;
+        Ok(self
+            .leader_snapshot(&entry, target, deadline, &|_| Ok(()))
+            .await?
+            .snapshot)
+    }
+
     /// Confirms leadership by lease or read index, and returns a snapshot that may be read.
     async fn leader_snapshot(
         &self,

@@ -160,6 +160,7 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     let time = PlacementTime(answer.time_ms);
     context.clock.observe(time, context.platform.now());
     context.feeds.set_limits(answer.feeds.as_ref());
+    context.cluster.set_has_archive(answer.has_archive);
     context.split_requests.replace(&answer.load_splits);
     if answer.move_bytes_per_s > 0 {
         context.platform.limit_snapshots(answer.move_bytes_per_s);

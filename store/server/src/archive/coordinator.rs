@@ -1,0 +1,111 @@
+//! Runs the archive's coordinator while this store leads the first region.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tinykv_archive::{Coordinator, Host, HostFuture, Lock, Timing};
+use tinykv_backup::{Cluster, Error, Location};
+use tinykv_keys::RoutingKey;
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
+use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
+
+use crate::context::StoreContext;
+use crate::context::background::leads_first_region;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A location is opened again after this time, so that new credentials and keys take effect.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
+
+struct StoreHost {
+    context: StoreContext,
+    cluster: Cluster,
+    /// The last location with its connections, and the time at which it was opened.
+    opened: Mutex<Option<(Location, Duration)>>,
+}
+
+/// Coordinates whenever that is this store's turn, until it stops.
+pub(crate) async fn run(context: StoreContext, cluster: Cluster) {
+    let host = StoreHost {
+        context,
+        cluster,
+        opened: Mutex::default(),
+    };
+    let turns = async {
+        loop {
+            host.context.cluster.await_archive(true).await;
+            if !leads_first_region(host.context.platform.as_ref()) {
+                host.sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            tokio::select! {
+                never = Coordinator::new(&host, Timing::STANDARD).run() => match never {},
+                () = host.context.cluster.await_archive(false) => {}
+                () = host.outlast_leadership() => {}
+            }
+        }
+    };
+    tokio::select! {
+        () = host.context.stop.requested() => {}
+        () = turns => {}
+    }
+}
+
+impl StoreHost {
+    async fn outlast_leadership(&self) {
+        while leads_first_region(self.context.platform.as_ref()) {
+            self.sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Host for StoreHost {
+    fn now(&self) -> Duration {
+        self.context.platform.now()
+    }
+
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
+        self.context.platform.sleep(time)
+    }
+
+    fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse> {
+        Box::pin(self.cluster.archive_record(request))
+    }
+
+    fn store(&self, id: u64, request: ArchiveRequest) -> HostFuture<'_, ArchiveResponse> {
+        Box::pin(self.cluster.archive_step(id, request))
+    }
+
+    fn split(&self, borders: Vec<Bytes>) -> HostFuture<'_, ()> {
+        Box::pin(
+            self.cluster
+                .split_at(borders.into_iter().map(RoutingKey::from_stored).collect()),
+        )
+    }
+
+    fn open(&self, url: &str) -> Result<Location, Error> {
+        let (now, opened) = (self.now(), self.opened.lock().clone());
+        if let Some((place, _)) =
+            opened.filter(|(place, at)| place.url() == url && now < *at + REOPEN_INTERVAL)
+        {
+            return Ok(place);
+        }
+        let place = Location::open(url)?;
+        *self.opened.lock() = Some((place.clone(), now));
+        Ok(place)
+    }
+
+    fn with_lock<'a>(
+        &'a self,
+        place: &'a Location,
+        lock: Lock,
+        work: HostFuture<'a, ()>,
+    ) -> HostFuture<'a, ()> {
+        match lock {
+            Lock::Writing => Box::pin(place.while_writing(work)),
+            Lock::Removing => Box::pin(place.while_removing(work)),
+        }
+    }
+}
