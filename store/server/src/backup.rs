@@ -4,6 +4,7 @@
 //! a snapshot's `pairs` to files. `restore` reads `batches` from a file, and either `compare`s them
 //! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
 //! ordinary writes. Redis's `collections` are compared and written by units.
+//! An exact restore removes all `others`.
 
 mod add;
 mod batches;
@@ -14,6 +15,7 @@ mod export;
 pub(crate) mod grpc;
 mod ingest;
 mod moment;
+mod others;
 mod overwrite;
 mod pairs;
 mod restore;

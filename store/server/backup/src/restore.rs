@@ -1,6 +1,8 @@
 //! Coordinates a restore. Region leaders read the backup's files and either compare them with their
 //! regions or write them.
 
+mod others;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;

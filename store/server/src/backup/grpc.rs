@@ -255,6 +255,16 @@ impl Backup for Backups {
         call::serve(&self.calls, request).await
     }
 
+    async fn remove_others(
+        &self,
+        request: Request<pb::RemoveOthersRequest>,
+    ) -> Result<Response<pb::RemoveOthersResponse>, Status> {
+        if request.get_ref().writes {
+            audit(&request, "remove keys that a backup lacks");
+        }
+        call::serve(&self.calls, request).await
+    }
+
     async fn archive(
         &self,
         request: Request<ArchiveRequest>,

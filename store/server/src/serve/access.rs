@@ -9,6 +9,7 @@ use tinykv_access::Grant;
 use tinykv_access::Level::{self, Admin, Read, Write};
 use tinykv_machine::space::Space;
 use tinykv_process::security::{Denial, Session};
+use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::{archive, backup, feed, kvrpcpb as pb, store};
 
 use super::request::{self, complete_ranges, scan_order};
@@ -150,8 +151,12 @@ guarded! { raw, |it, needs|
     store::RawUnitsRequest => needs.0.check_authenticated(),
     // The range is checked before and after the read waits.
     feed::ReadFeedRequest => needs.0.check_authenticated(),
-    archive::ArchiveRequest => needs.0.check_grant(&Grant::EVERYTHING),
+    archive::ArchiveRequest => match it.step {
+        None | Some(Step::Inspect(_)) => needs.0.check_grant(&Grant::EVERYTHING),
+        Some(_) => needs.0.check_process(),
+    },
     backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
+    backup::RemoveOthersRequest => needs.0.check_grant(&Grant::EVERYTHING),
     backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
 }
 

@@ -272,6 +272,7 @@ routed_by_encoding!(archive: ArchiveRequest => ArchiveResponse);
 routed_by_encoding!(backup:
     ExportRegionRequest => ExportRegionResponse,
     RestoreFileRequest => RestoreFileResponse,
+    RemoveOthersRequest => RemoveOthersResponse,
 );
 
 routed_by_encoding!(pb:

@@ -67,7 +67,7 @@ macro_rules! error_fields {
 }
 
 error_fields!(told:
-    archive::ArchiveResponse,
+    archive::ArchiveResponse, backup::RemoveOthersResponse,
     backup::ExportRegionResponse,
     backup::RestoreFileResponse,
     pb::RawGetResponse,

@@ -8,6 +8,7 @@ use tinykv_console::output::{self, format_count, format_size};
 use tinykv_console::progress::Progress;
 use tinykv_console::signals::Signals;
 use tinykv_proto::backup::Tally;
+use tinykv_proto::placement::OverviewRequest;
 use tinykv_records::text::escaped;
 
 use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
@@ -23,6 +24,9 @@ pub(crate) struct RestoreCommand {
     /// Replace --prefix with this prefix in the restored keys
     #[arg(long, value_name = "PREFIX")]
     to: Option<String>,
+    /// Also remove the keys under the restored prefix that the backup lacks
+    #[arg(long)]
+    exact: bool,
     #[command(flatten)]
     parts: Parts,
     /// Overwrite keys, users, roles and settings that differ in the cluster, including keys written
@@ -77,12 +81,18 @@ impl RestoreCommand {
             format_count(keys, "key"),
             format_size(bytes)
         );
+        let removed = self.remove_others(restore, Pass::Compare).await?;
+        let plan = if self.exact {
+            format!("{plan}; {} to remove", format_count(removed, "other key"))
+        } else {
+            plan
+        };
         let missing = missing_ranges(restore.manifest);
         let plan = plan + &describe_missing(&missing);
         let plan = [&[plan], &configuration.changes[..]].concat().join("\n");
         let outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
-            "missing": missing,
+            "missing": missing, "removed": removed,
             "expired": expired, "dry_run": self.dry_run, "configuration_changes": configuration.changes,
         });
         if self.dry_run {
@@ -96,9 +106,29 @@ impl RestoreCommand {
                 format_count(different, "key")
             )));
         }
+        if removed > 0 && !self.yes {
+            return Err(Failure::Refused(format!(
+                "this would remove {}: confirm it with --yes",
+                format_count(removed, "key")
+            )));
+        }
         // Grants must protect the keys, and kept prefixes must limit splits, before any key arrives.
         configuration.apply(self.yes, global).await?;
         self.write_keys(restore, outcome, global).await
+    }
+
+    /// Counts or removes the keys that the backup lacks, if that was requested.
+    async fn remove_others(&self, restore: &Restore<'_>, pass: Pass) -> Result<u64, Failure> {
+        if !self.exact || pass == Pass::Add {
+            return Ok(0);
+        }
+        let now_ms = restore
+            .cluster
+            .link()
+            .call_until_answered(OverviewRequest::default())
+            .await?
+            .time_ms;
+        Ok(restore.remove_others(pass, now_ms).await?)
     }
 
     async fn write_keys(
@@ -109,8 +139,12 @@ impl RestoreCommand {
     ) -> Result<(), Failure> {
         let write = if self.yes { Pass::Write } else { Pass::Add };
         let mut signals = Signals::listen()?;
+        let passes = async {
+            let removed = self.remove_others(restore, write).await?;
+            Ok((run_pass(restore, write).await?, removed))
+        };
         let written = tokio::select! {
-            written = run_pass(restore, write) => written,
+            written = Box::pin(passes) => written,
             () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
         };
         let which = match &restore.new_prefix[..] {
@@ -120,7 +154,7 @@ impl RestoreCommand {
         let half = format!(
             "{which} may be restored in part: --dry-run counts the rest, and the same command completes it"
         );
-        let (written, seconds) = written.map_err(|it| it.with_line(&half))?;
+        let ((written, seconds), removed) = written.map_err(|it| it.with_line(&half))?;
         if written.different > 0 {
             output::print_note(&format!(
                 "clients wrote {} during the restore, and those values stay: --yes overwrites them",
@@ -128,11 +162,17 @@ impl RestoreCommand {
             ));
         }
         outcome["kept"] = written.different.into();
+        outcome["removed"] = removed.into();
+        let removal = if self.exact {
+            format!(" and removed {removed}")
+        } else {
+            String::new()
+        };
         outcome["seconds"] = seconds.into();
         global.show(
             &outcome,
             &format!(
-                "restored {} in {seconds:.1} s",
+                "restored {}{removal} in {seconds:.1} s",
                 format_count(written.keys - written.expired - written.different, "key")
             ),
         );
