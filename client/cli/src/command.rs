@@ -20,7 +20,7 @@ pub(crate) use help::hint;
 
 use crate::bench::Bench;
 use crate::playground::{self, PlaygroundArgs, ReportFormat};
-use backups::{backup, clone, restore};
+use backups::{archive, backup, clone, restore, standby};
 use cluster::{config, log_level, member, operator, recover, region, rule, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
 use keys::{data, lifetime, lock, txn, update, watch};
@@ -97,7 +97,13 @@ enum Command {
     /// Create, list, verify and schedule backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Restore the keys of a backup into the running cluster
+    /// Back up every write continuously, so that any past second can be restored
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
+    /// Keep this cluster as a copy of another, by way of its archive
+    #[command(subcommand)]
+    Standby(standby::StandbyCommand),
+    /// Restore the keys of a backup or an archive into the running cluster
     Restore(restore::RestoreCommand),
     /// Run a copy of the cluster on the same machines, using hard links to its table files
     #[command(subcommand)]
@@ -196,7 +202,7 @@ impl Command {
     /// Returns false if any form of the command works without a running cluster.
     fn needs_placement(&self) -> bool {
         use Command::{
-            Backup, Cert, Completion, Export, Import, Member, Playground, Profile, Recover,
+            Archive, Backup, Cert, Completion, Export, Import, Member, Playground, Profile, Recover,
         };
         !matches!(
             self,
@@ -207,6 +213,7 @@ impl Command {
                 | Import(_)
                 | Export(_)
                 | Backup(_)
+                | Archive(_)
                 | Member(_)
                 | Recover(_)
         )
@@ -248,6 +255,8 @@ impl Command {
             Command::Import(import) => import.run(global).await,
             Command::Export(export) => export.run(global).await,
             Command::Backup(backup) => Box::pin(backup.run(global)).await,
+            Command::Archive(archive) => Box::pin(archive.run(global)).await,
+            Command::Standby(standby) => Box::pin(standby.run(global)).await,
             Command::Restore(restore) => Box::pin(restore.run(global)).await,
             Command::Clone(clone) => Box::pin(clone.run(global)).await,
             Command::Recover(recover) => recover.run(global).await,

@@ -1,5 +1,6 @@
 //! Fetches the placement driver's cluster overview and converts it to printable values.
 
+mod archive;
 mod backups;
 pub(crate) mod feeds;
 pub(crate) mod integrity;
@@ -12,6 +13,7 @@ use tinykv_console::failure::Failure;
 use tinykv_console::output::format_duration;
 use tinykv_console::output::{Output, print_note};
 use tinykv_console::profile::address_from_url;
+use tinykv_placement::archive::ArchiveSummary;
 use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
@@ -24,6 +26,7 @@ use tinykv_proto::placement::{
 use tinykv_proto::{metapb, pdpb};
 use tinykv_records::text;
 
+pub(crate) use archive::describe_archive;
 pub(crate) use backups::{Backups, describe_parts};
 
 /// The output of `status`.
@@ -60,6 +63,8 @@ pub(crate) struct Overview {
     pub(crate) regions_without_majority: u64,
     pub(crate) operators: Vec<Operator>,
     pub(crate) backups: Backups,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) archive: Option<ArchiveSummary>,
     pub(crate) integrity: Integrity,
     pub(crate) network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -294,6 +299,7 @@ impl Overview {
             regions_complete: answer.regions_complete,
             regions_without_majority: answer.regions_without_majority,
             operators: answer.operators.iter().map(Operator::of).collect(),
+            archive: ArchiveSummary::of(answer),
             backups: Backups::of(answer.backups.clone()),
             feeds: Feeds::of(answer),
             region_list,

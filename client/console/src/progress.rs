@@ -80,7 +80,9 @@ impl Progress {
     /// Advances the position by `bytes` and sets the total record count to `records`.
     pub fn advance(&self, bytes: u64, records: u64) {
         self.bar.inc(bytes);
-        self.bar.set_message(self::format_records(records));
+        if records > 0 {
+            self.bar.set_message(self::format_records(records));
+        }
         let elapsed = self.bar.elapsed();
         if self.bar.is_hidden() && elapsed >= self.last_printed.get() + LINE_INTERVAL {
             self.last_printed.set(elapsed);
@@ -111,16 +113,19 @@ impl Progress {
 /// to go".
 fn line(bytes: u64, total: Option<u64>, records: u64, elapsed: Duration) -> String {
     let rate = bytes as f64 / elapsed.as_secs_f64().max(0.001);
-    let records = self::format_records(records);
+    let records = match records {
+        0 => String::new(),
+        count => format!(" {},", format_records(count)),
+    };
     let told = output::format_size(bytes);
     let speed = output::format_size(rate as u64);
     match total {
         Some(total) => {
             let left = total.saturating_sub(bytes) as f64 / rate.max(1.0);
             let total = output::format_size(total);
-            format!("{told} of {total}, {records}, {speed} a second, {left:.0} s to go")
+            format!("{told} of {total},{records} {speed} a second, {left:.0} s to go")
         }
-        None => format!("{told}, {records}, {speed} a second"),
+        None => format!("{told},{records} {speed} a second"),
     }
 }
 

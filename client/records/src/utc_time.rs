@@ -43,7 +43,7 @@ impl UtcTime {
     }
 
     /// Parses a time of RFC 3339. A time without `Z` or an offset is ambiguous, and is refused.
-    pub(super) fn parse(text: &str) -> Result<UtcTime, String> {
+    pub fn parse(text: &str) -> Result<UtcTime, String> {
         let time = split_offset(text.trim()).and_then(|(local, offset_ms)| {
             let local = format!("{}Z", local.replace([' ', 't'], "T"));
             let local = UtcTime::from(humantime::parse_rfc3339(&local).ok()?);

@@ -20,7 +20,7 @@ const GROUPS: [(&str, &str); 7] = [
     ),
     (
         "Files and backups",
-        "import export backup restore clone recover",
+        "import export backup archive restore standby clone recover",
     ),
     (
         "Cluster",

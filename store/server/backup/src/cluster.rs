@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// Fails if the cluster version is below `needed`. `subject` is the plural that needs it.
-    pub(crate) async fn require_version(&self, needed: u32, subject: &str) -> Result<(), Error> {
+    pub async fn require_version(&self, needed: u32, subject: &str) -> Result<(), Error> {
         let version = self
             .link
             .call_until_answered(OverviewRequest::default())

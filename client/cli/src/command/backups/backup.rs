@@ -17,6 +17,8 @@ use tinykv_records::text::{KeyRange, escaped, truncate_key};
 
 use crate::status::describe_parts;
 
+pub(super) use create::follow_progress;
+
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {
     /// Create a backup; the files of unchanged regions are reused
@@ -114,6 +116,10 @@ impl BackupCommand {
 }
 
 impl BackupSelector {
+    pub(super) fn url(&self) -> &str {
+        &self.place.url
+    }
+
     pub(crate) async fn open(&self) -> Result<(Location, Manifest), Failure> {
         let place = Location::open(&self.place.url)?;
         let manifest = place.manifest(self.id.as_deref()).await?;

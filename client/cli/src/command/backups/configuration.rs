@@ -9,7 +9,7 @@ use crate::command::security::auth::{await_revision, check_all_have_tls};
 use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Parts {
+pub(crate) struct Parts {
     /// Include users with their password hashes, roles, and whether authentication is enabled
     #[arg(long, requires = "url")]
     pub(super) with_users: bool,

@@ -1,23 +1,28 @@
 //! `restore`: verifies all files and counts the keys it would overwrite before it writes anything.
 
 use serde_json::json;
-use tinykv_backup::{Cluster, Pass, Restore, manifest};
+use tinykv_archive::Archive;
+use tinykv_backup::{Cluster, Location, Pass, Restore, manifest};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_size};
 use tinykv_console::progress::Progress;
 use tinykv_console::signals::Signals;
-use tinykv_proto::backup::Tally;
+use tinykv_proto::backup::{Manifest, Tally};
 use tinykv_proto::placement::OverviewRequest;
 use tinykv_records::text::escaped;
 
 use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
 use super::configuration::Parts;
+use super::past::{self, PastTime};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreCommand {
     #[command(flatten)]
     backup: BackupSelector,
+    /// Restore from an archive, as of a time such as 2027-01-02T09:00:14Z, 10m-ago or latest
+    #[arg(long, value_name = "TIME", conflicts_with = "id")]
+    at: Option<PastTime>,
     /// Restore only the keys that begin with PREFIX
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
@@ -44,19 +49,59 @@ impl RestoreCommand {
             global.parse_key(&self.prefix)?,
             global.parse_key(self.to.as_ref().unwrap_or(&self.prefix))?,
         );
-        let ((place, backup), cluster) = (self.backup.open().await?, Cluster::new(global.link()));
-        let restore = Restore {
-            cluster: &cluster,
-            place: &place,
-            manifest: &backup,
-            prefix,
-            new_prefix,
+        let cluster = Cluster::new(global.link());
+        let restore_from = async |place: &Location, manifest: &Manifest| {
+            let restore = Restore {
+                cluster: &cluster,
+                place,
+                manifest,
+                prefix: prefix.clone(),
+                new_prefix,
+            };
+            Box::pin(self.restore(&restore, global)).await
         };
-        with_read_protection(&place, self.restore(&restore, global)).await
+        let Some(PastTime(at_ms)) = self.at else {
+            let (place, backup) = self.backup.open().await?;
+            return with_read_protection(&place, restore_from(&place, &backup)).await;
+        };
+        // A wrong address must not show only after the long part.
+        cluster.link().leader().await?;
+        let archive = Archive::open(Location::open(self.backup.url())?).await?;
+        let folder = format!("restores/{:016x}", tinykv_backup::random_id());
+        let place = Location::open(&format!("{}/{folder}", archive.place.url()))?;
+        let restored = with_read_protection(&archive.place, async {
+            let backup = Box::pin(past::back_up(
+                &archive,
+                archive.find(at_ms).await?,
+                prefix.clone(),
+                &place,
+            ))
+            .await;
+            restore_from(
+                &place,
+                &backup.map_err(|it| it.with_line("nothing was restored"))?,
+            )
+            .await
+        })
+        .await;
+        if let Err(error) = archive.place.delete_folder(&folder).await {
+            output::print_note(&format!("the temporary backup stays for now: {error}"));
+        }
+        restored
     }
 
     async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
         let id = manifest::id(restore.manifest.timestamp);
+        let (subject, hint) = match self.at {
+            Some(_) => (
+                format!(
+                    "the state of {}",
+                    manifest::format_time(restore.manifest.timestamp)
+                ),
+                "try an earlier time",
+            ),
+            None => (format!("backup {id}"), "`backup show` lists its ranges"),
+        };
         let configuration = self.parts.plan(restore.manifest, global).await?;
         let (found, _) = run_pass(restore, Pass::Compare)
             .await
@@ -71,13 +116,13 @@ impl RestoreCommand {
         } = found;
         if keys == 0 && !restore.prefix.is_empty() {
             return Err(Failure::Refused(format!(
-                "no key of backup {id} begins with `{}`: `backup show` lists its ranges",
+                "no key of {subject} begins with `{}`: {hint}",
                 escaped(&restore.prefix)
             )));
         }
         let new = keys - expired - equal - different;
         let plan = format!(
-            "backup {id} has {} ({}): {new} new, {different} to overwrite, {equal} equal, {expired} expired",
+            "{subject} has {} ({}): {new} new, {different} to overwrite, {equal} equal, {expired} expired",
             format_count(keys, "key"),
             format_size(bytes)
         );

@@ -210,6 +210,12 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
     findings.extend(data_findings(overview));
     let failed = overview.backups.error.iter();
     let failed = failed.map(|error| format!("the last one failed: {error}"));
+    let failed = failed.chain(
+        overview
+            .archive
+            .iter()
+            .filter_map(|it| Some(format!("{}: {}", it.noun(), it.error.as_ref()?))),
+    );
     findings.extend(warning_findings(
         "backups",
         failed.collect(),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::probes::overview_with_probes;
 use crate::processes;
 use crate::protection;
-use crate::status::Overview;
+use crate::status::{Overview, describe_archive};
 
 /// Maximum number of operators to list, so that the output fits on one screen.
 const OPERATORS_MAX: usize = 5;
@@ -105,6 +105,9 @@ fn print(overview: &Overview) {
         overview.regions
     ));
     output::print_line(&overview.backups.to_string());
+    if let Some(archive) = &overview.archive {
+        output::print_line(&describe_archive(archive));
+    }
     output::print_line(&crate::status::integrity::describe(&overview.integrity));
     output::print_line("");
     crate::command::cluster::member::print(Output::Table, &overview.members);

@@ -117,7 +117,7 @@ impl Create {
     }
 }
 
-async fn follow_progress(
+pub(crate) async fn follow_progress(
     cluster: &Cluster,
     store: u64,
     id: &str,

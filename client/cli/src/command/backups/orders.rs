@@ -1,0 +1,154 @@
+//! Changes placement's record of the archive or standby, and waits for its coordinator.
+
+use std::time::Duration;
+
+use tinykv_archive::Archive;
+use tinykv_backup::{Cluster, Error, Keys, Location};
+use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::output;
+use tinykv_keys::cluster_version::ARCHIVES_FROM;
+use tinykv_proto::archive::archive_request::Step;
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Inspect, Record};
+use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
+use tokio::time::{Instant, sleep};
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A cluster that supports archives.
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+}
+
+impl Site {
+    pub(super) async fn connect(link: Link) -> Result<Site, Failure> {
+        let cluster = Cluster::new(link);
+        cluster.require_version(ARCHIVES_FROM, "archives").await?;
+        Ok(Site { cluster })
+    }
+
+    pub(super) async fn state(&self) -> Result<ArchiveRecordResponse, Error> {
+        self.cluster
+            .archive_record(ArchiveRecordRequest::default())
+            .await
+    }
+
+    pub(super) async fn record(&self) -> Result<Record, Error> {
+        Ok(self.state().await?.record.unwrap_or_default())
+    }
+
+    /// Applies a change to the newest record.
+    pub(super) async fn order(
+        &self,
+        change: &dyn Fn(&mut Record) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        loop {
+            let mut next = self.record().await?;
+            change(&mut next)?;
+            next.revision += 1;
+            let request = ArchiveRecordRequest {
+                record: Some(next.clone()),
+                ..ArchiveRecordRequest::default()
+            };
+            if self.cluster.archive_record(request).await?.record == Some(next) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Waits for a record, and prints the coordinator's problems meanwhile.
+    pub(super) async fn wait_until(
+        &self,
+        timeout: Option<Duration>,
+        is_done: &dyn Fn(&Record) -> bool,
+    ) -> Result<Record, Failure> {
+        let (began, mut shown) = (Instant::now(), String::new());
+        loop {
+            let record = self.record().await?;
+            if is_done(&record) {
+                return Ok(record);
+            } else if timeout.is_some_and(|it| began.elapsed() > it) {
+                return Err(Failure::Unreachable(
+                    "this continues in the background: see `status`".to_owned(),
+                ));
+            } else if !record.error.is_empty() && record.error != shown {
+                shown = record.error;
+                output::print_note(&format!("waiting: {shown}"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Asks each store in turn. Only the first that answers may create the archive, so that the others
+    /// prove that they see it. Returns the responses, and the error of a store that is down.
+    pub(super) async fn inspect(
+        &self,
+        url: &str,
+        mut inspect: Inspect,
+    ) -> Result<(Vec<ArchiveResponse>, Option<Error>), Error> {
+        let (mut responses, mut absence) = (Vec::new(), None);
+        for store in self.state().await?.stores {
+            let request = ArchiveRequest {
+                url: url.to_owned(),
+                step: Some(Step::Inspect(inspect.clone())),
+                ..ArchiveRequest::default()
+            };
+            match self.cluster.archive_step(store.id, request).await {
+                Ok(response) if !response.error.is_empty() => {
+                    return Err(Error::Refused(format!(
+                        "store {}: {}",
+                        store.id, response.error
+                    )));
+                }
+                Ok(ArchiveResponse {
+                    region_error: Some(error),
+                    ..
+                }) => {
+                    absence = Some(Error::Unavailable(format!(
+                        "store {}: {}",
+                        store.id, error.message
+                    )))
+                }
+                Ok(response) => {
+                    inspect.creates = false;
+                    responses.push(response);
+                }
+                Err(error) => absence = Some(error),
+            }
+        }
+        if responses.is_empty() {
+            return Err(
+                absence.unwrap_or_else(|| Error::Unavailable("no store has joined".to_owned()))
+            );
+        }
+        Ok((responses, absence))
+    }
+
+    /// Creates or opens the archive that this cluster is to write, and returns its number of batches.
+    pub(super) async fn prepare_target(&self, url: &str) -> Result<usize, Error> {
+        let key_id = Keys::from_environment()?.first_id();
+        self.inspect(
+            url,
+            Inspect {
+                writes: true,
+                creates: true,
+                key_id,
+                ..Inspect::default()
+            },
+        )
+        .await?;
+        let archive = Archive::open(Location::open(url)?).await?;
+        let numbers = archive.batch_numbers(0).await?;
+        if let Some(newest) = numbers.last()
+            && archive
+                .find_batch(*newest)
+                .await?
+                .is_some_and(|it| it.closed_by != 0 || it.cuts.iter().any(|cut| cut.is_sealed))
+        {
+            return Err(Error::Refused(format!(
+                "{url} has ended with a promotion or a switch-over: give a new directory"
+            )));
+        }
+        Ok(numbers.len())
+    }
+}

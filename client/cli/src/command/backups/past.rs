@@ -1,0 +1,190 @@
+//! Turns a past state of an archive into a backup, by way of a temporary standby.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use tinykv_archive::{Archive, RestorePoint, orders};
+use tinykv_backup::{Location, manifest};
+use tinykv_client::Timestamp;
+use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::output;
+use tinykv_console::progress::Progress;
+use tinykv_proto::archive::{Inspect, Promotion, Role};
+use tinykv_proto::backup::{Manifest, StartRequest};
+use tinykv_proto::placement::Configuration;
+use tinykv_records::UtcTime;
+use tokio::time::{Instant, sleep};
+
+use super::backup::follow_progress;
+use super::orders::{POLL_INTERVAL, Site};
+use crate::playground;
+
+/// The temporary standby fails after a problem has lasted this long.
+const STALL_TIME_MAX: Duration = Duration::from_secs(180);
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A time in milliseconds since 1970, or `None` for the newest cut.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PastTime(pub(super) Option<u64>);
+
+impl FromStr for PastTime {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<PastTime, String> {
+        let age = text
+            .strip_suffix("ago")
+            .and_then(|it| humantime::parse_duration(it.trim_end_matches(['-', ' '])).ok());
+        Ok(PastTime(match age {
+            _ if text == "latest" => None,
+            Some(age) => Some(
+                UtcTime::now()
+                    .ms
+                    .saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            ),
+            None => Some(
+                UtcTime::parse(text)
+                    .map_err(|it| format!("{it}, or give 10m-ago or latest"))?
+                    .ms,
+            ),
+        }))
+    }
+}
+
+/// Writes a backup to `place` that has at least the keys with `prefix`, and returns it under the cut's time.
+pub(super) async fn back_up(
+    archive: &Archive,
+    point: RestorePoint,
+    prefix: Bytes,
+    place: &Location,
+) -> Result<Manifest, Failure> {
+    output::print_note(&format!(
+        "rebuilding the state of {} in a temporary cluster",
+        manifest::format_time(point.cut.timestamp)
+    ));
+    let work = async |link: Link| {
+        let site = Site::connect(link).await?;
+        let (mut prefixes, mut missing) = (Vec::new(), vec![prefix]);
+        // The outcome of a lock may depend on keys outside the prefix, whose locks may name further keys.
+        while !missing.is_empty() {
+            prefixes.append(&mut missing);
+            load(&site, archive, point, &prefixes).await?;
+            let (responses, _) = site
+                .inspect(
+                    "",
+                    Inspect {
+                        prefixes: prefixes.clone(),
+                        ..Inspect::default()
+                    },
+                )
+                .await?;
+            missing.extend(responses.into_iter().flat_map(|it| it.named_keys));
+        }
+        site.order(&|it| orders::promote(it, Promotion::Requested, None))
+            .await?;
+        site.wait_until(Some(STALL_TIME_MAX), &|it| {
+            it.role() == Role::Primary && it.is_entered
+        })
+        .await?;
+        let (store, started) = site
+            .cluster
+            .start(&StartRequest {
+                url: place.url().to_owned(),
+                ..StartRequest::default()
+            })
+            .await?;
+        let bar = Progress::new(Some(0));
+        let done = follow_progress(&site.cluster, store, &started.id, &bar, None).await;
+        bar.finish();
+        done
+    };
+    playground::with_temporary_cluster(work).await?;
+    Ok(Manifest {
+        timestamp: point.cut.timestamp,
+        configuration: configuration(archive, point.batch).await?,
+        ..place.manifest(None).await?
+    })
+}
+
+/// Returns the users and settings as of a batch.
+pub(super) async fn configuration(
+    archive: &Archive,
+    batch: u64,
+) -> Result<Option<Configuration>, Failure> {
+    Ok(archive
+        .full_batch(batch)
+        .await?
+        .and_then(|it| Configuration::decode(it.configuration?).ok()))
+}
+
+async fn load(
+    site: &Site,
+    archive: &Archive,
+    point: RestorePoint,
+    prefixes: &[Bytes],
+) -> Result<(), Failure> {
+    let (until, base) = (point.cut.timestamp, point.base);
+    let before = archive
+        .find_batch(base.after)
+        .await?
+        .map_or(0, |it| it.total_bytes);
+    let total = base.bytes
+        + archive
+            .batch(point.batch)
+            .await?
+            .total_bytes
+            .saturating_sub(before);
+    site.order(&|it| {
+        orders::load(it, archive.place.url(), base, until, prefixes);
+        Ok(())
+    })
+    .await?;
+    let (bar, mut healthy_at) = (Progress::new(Some(total)), Instant::now());
+    let loaded = loop {
+        let record = site.record().await?;
+        bar.set((record.source.map_or(0, |it| it.replayed_bytes), total), 0);
+        if record.cut.is_some_and(|it| it.timestamp == until) {
+            break Ok(());
+        } else if record.error.is_empty() {
+            healthy_at = Instant::now();
+            sleep(POLL_INTERVAL).await;
+            continue;
+        }
+        let failure = Failure::Refused(record.error);
+        // The standby marks damage, which changes the restorable times.
+        match archive.find(Some(Timestamp(until).unix_ms())).await {
+            Err(error) => break Err(failure.with_line(&error.to_string())),
+            Ok(other) if other.base != base => {
+                break Err(failure.with_line("the same command now uses another base"));
+            }
+            Ok(_) if healthy_at.elapsed() > STALL_TIME_MAX => break Err(failure),
+            Ok(_) => sleep(CHECK_INTERVAL).await,
+        }
+    };
+    bar.finish();
+    loaded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_absolute_relative_or_latest() {
+        let parse = |text: &str| text.parse::<PastTime>().map(|it| it.0);
+        assert_eq!(parse("latest"), Ok(None));
+        assert_eq!(parse("1970-01-01 02:00:07+02:00"), Ok(Some(7_000)));
+        for text in ["10m-ago", "10 minutes ago"] {
+            let at = parse(text).expect("valid").expect("a time");
+            assert!((600_000..660_000).contains(&(UtcTime::now().ms - at)));
+        }
+        assert!(
+            ["10m", "2027-01-02T09:00:14", "ago"]
+                .into_iter()
+                .all(|it| parse(it).is_err())
+        );
+    }
+}

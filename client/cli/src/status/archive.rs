@@ -1,0 +1,43 @@
+//! The line that describes an archive or a standby.
+
+use tinykv_console::output::{format_count, format_duration, format_size};
+use tinykv_placement::archive::ArchiveSummary;
+use tinykv_records::UtcTime;
+
+pub(crate) fn describe_archive(summary: &ArchiveSummary) -> String {
+    let (url, age) = (
+        &summary.url,
+        format_duration(summary.cut_age_ms.unwrap_or(0)),
+    );
+    let mut line = match (
+        &summary.role[..],
+        summary.cut_ms,
+        summary.restorable_from_ms,
+    ) {
+        ("standby", None, _) => format!("standby of {url}: loading the base"),
+        ("standby", Some(cut), _) if summary.is_at_end => {
+            format!("standby of {url}: stopped at {}", UtcTime::new(cut))
+        }
+        ("standby", ..) => format!("standby of {url}: has all writes up to {age} ago"),
+        ("switching_over", ..) => format!("archive {url}: switching over"),
+        ("fenced", ..) => format!("archive {url}: closed"),
+        (.., Some(from)) => format!(
+            "archive {url}: restorable from {} to {age} ago",
+            UtcTime::new(from)
+        ),
+        _ => format!("archive {url}: waiting for a base"),
+    };
+    if summary.gaps > 0 && summary.role == "primary" {
+        line += &format!(
+            "; {} before that, see `archive status {url}`",
+            format_count(summary.gaps.into(), "gap")
+        );
+    }
+    if summary.journal_bytes > 0 {
+        line += &format!(
+            "; up to {} a store to upload",
+            format_size(summary.journal_bytes)
+        );
+    }
+    line
+}
