@@ -17,6 +17,7 @@ use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Event, Heartbeat, PeerMessage, ReadMessage, SnapshotSend, StoreId};
 
 use super::addresses::{Addresses, Listener};
+use super::archives::Archives;
 use super::client::{Packet, ProposedWrites};
 use super::envelope::{Envelope, HelloCache, round_trip};
 use super::faults::Fault;
@@ -230,6 +231,8 @@ pub(super) struct Context {
     pub(super) capacities: Option<Arc<Capacities>>,
     /// The watchers, if the seed has any.
     pub(super) feeds: Option<Arc<Feeds>>,
+    /// The archive, if the seed has one.
+    pub(super) archives: Option<Arc<Archives>>,
 }
 
 impl Context {
@@ -254,6 +257,7 @@ impl Context {
             has_tight_limits: false,
             capacities: None,
             feeds: None,
+            archives: None,
             backups: tinykv_backup::Location::in_memory(),
             identities: Identities::default(),
         }

@@ -13,6 +13,10 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 /// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
     "host_vanished",
+    "cut_checked",
+    "cut_restored",
+    "standby_promoted",
+    "switched_over",
     "store_moved",
     "store_announced_its_address",
     "call_reached_another_cluster",

@@ -103,6 +103,7 @@
 //! | M16 | `world/script`: no member serves from an older copy; M8 and M9 hold across it |
 //! | M17 | `world/space`: no store holds more than its disk allows, and placement comes to rest |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
+//! | B5 to B8, B10 | `archives`: eight seeds in a hundred |
 //! | K8 | `transactions/commit`: a rejected commit has no effect |
 //! | C3 | `invariants/placement`: the rate at which timestamps advance |
 //! | C4 | the checker |
@@ -141,6 +142,7 @@
 //! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
 mod addresses;
+mod archives;
 mod capacities;
 mod client;
 mod envelope;

@@ -41,6 +41,7 @@ use tinykv_proto::store::{
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
+use super::archives::{Archives, Script};
 use super::client::ReplicaChoice;
 use super::feeds::{Feeds, Source};
 use super::programs::Program;
@@ -67,6 +68,8 @@ pub(super) struct Bank {
     program: Option<Program>,
     /// The watchers. Their writers replace the tellers in some seeds.
     feeds: Option<Arc<Feeds>>,
+    /// The archive. A standby's operator replaces all clients.
+    archives: Option<Arc<Archives>>,
     /// Calls in flight, by call number. `timers` holds the pending timers in the same way.
     answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
     timers: BTreeMap<u64, oneshot::Sender<()>>,
@@ -97,6 +100,7 @@ impl Bank {
             application: None,
             program: None,
             feeds: None,
+            archives: None,
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
             last_timer: 0,
@@ -133,8 +137,30 @@ impl Bank {
         Arc::clone(self.feeds.insert(Arc::new(feeds)))
     }
 
+    /// Adds an archive with its operator.
+    pub(super) fn add_archives(&mut self, script: Script) -> Arc<Archives> {
+        Arc::clone(
+            self.archives
+                .insert(Arc::new(Archives::new(Arc::clone(&self.net), script))),
+        )
+    }
+
+    /// Returns the bank for a standby of this one's cluster, which only audits the accounts.
+    pub(super) fn for_standby(&self, random: Prng) -> Bank {
+        Bank::new(
+            0,
+            if self.has_tellers() {
+                self.keys.clone()
+            } else {
+                Vec::new()
+            },
+            random,
+        )
+    }
+
     fn has_tellers(&self) -> bool {
-        self.application.is_none()
+        self.archives.as_ref().is_none_or(|it| !it.is_standby())
+            && self.application.is_none()
             && self.program.is_none()
             && self
                 .feeds
@@ -143,6 +169,10 @@ impl Bank {
     }
 
     pub(super) fn open(&mut self, place: tinykv_backup::Location) {
+        if let Some(archives) = self.archives.clone() {
+            self.tasks
+                .spawn(archives.run(Box::pin(self.teller().check_total())));
+        }
         if let Some(feeds) = self.feeds.clone() {
             self.tasks.spawn(feeds.run(place.clone()));
         }
@@ -233,9 +263,18 @@ impl Bank {
                 RelayedCall::Transactional(key, call, done) => {
                     relay(net.call_as_store(&text(&key), *call), done).await
                 }
-                RelayedCall::Pages(key, request, limit, done) => {
-                    let application = application.expect("only units have pages");
+                RelayedCall::Pages(key, request, limit, done)
+                    if let Some(application) = &application =>
+                {
                     relay(application.forward(key, *request, limit), done).await
+                }
+                // A promoted standby has the pages of its primary's application.
+                RelayedCall::Pages(key, request, _, done) => {
+                    relay(
+                        async { net.call_with_view(KeyView::Raw, key, *request).await.ok() },
+                        done,
+                    )
+                    .await
                 }
                 RelayedCall::Raw(key, request, limit, done)
                     if let Some(application) = &application =>
@@ -316,6 +355,9 @@ impl Bank {
 
     /// Describes the audit's remaining work, or returns `None` if it is complete.
     pub(super) fn pending_work(&self) -> Option<String> {
+        if let Some(work) = self.archives.as_ref().and_then(|it| it.pending_work()) {
+            return Some(work);
+        }
         if let Some(application) = &self.application {
             return application.pending_work();
         }

@@ -21,6 +21,7 @@ mod script;
 mod search;
 mod size;
 mod space;
+mod standby;
 mod topology;
 mod transactions;
 mod wipes;
@@ -124,13 +125,19 @@ pub(super) struct World {
 impl World {
     /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
     pub(super) fn run(&mut self) -> Option<String> {
-        self.run_events().err().or_else(|| self.check_run().err())
+        self.run_events()
+            .err()
+            .or_else(|| self.check_run().err())
+            .or_else(|| self.run_standby().err())
     }
 
     /// Consumes the world and returns the run's outcome.
     pub(super) fn into_outcome(self, violation: Option<String>) -> Outcome {
         let mut report = self.context.report;
-        report.simulated = self.context.schedule.now();
+        // A standby has no clients, so only the time of its primary counts.
+        if report.simulated.is_zero() {
+            report.simulated = self.context.schedule.now();
+        }
         if self.context.network.replayed > 0 {
             report.probe("replayed");
         }

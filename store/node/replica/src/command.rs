@@ -95,7 +95,8 @@ impl Command {
         self.encoded.len() <= HEADER_LEN
     }
 
-    pub(crate) fn body(&self) -> Bytes {
+    /// Returns the state machine's part of the command.
+    pub fn body(&self) -> Bytes {
         self.encoded.slice(HEADER_LEN..)
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
-use tinykv_proto::{backup, feed, kvrpcpb, store};
+use tinykv_proto::{archive, backup, feed, kvrpcpb, store};
 use tinykv_store::process::services::Services;
 use tinykv_store::serve::call;
 use tonic::Status;
@@ -171,4 +171,5 @@ methods!(
     Feed: feed::ReadFeedRequest,
     Export: backup::ExportRegionRequest,
     Restore: backup::RestoreFileRequest,
+    Archive: archive::ArchiveRequest,
 );

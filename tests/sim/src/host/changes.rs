@@ -100,6 +100,13 @@ impl<S: StateMachine> Host<S> {
         if let Some(running) = &self.running {
             running.recordings.on_observed(observed);
         }
+        if let Some(archives) = context
+            .archives
+            .as_ref()
+            .filter(|_| self.config.observe_writes)
+        {
+            archives.ledger().on_applied(context.now(), observed);
+        }
         if let Some((feeds, running)) = context.feeds.as_ref().zip(self.running.as_ref())
             && self.config.observe_writes
         {

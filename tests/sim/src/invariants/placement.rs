@@ -23,6 +23,8 @@ pub(crate) struct Placement {
     /// The arrival time of each timestamp response, and the largest timestamp received until then.
     received: Vec<(u64, u64)>,
     leaderships: u64,
+    /// Whether a promotion may make the timestamps skip ahead.
+    pub(crate) may_skip: bool,
     /// The epoch at which each region was last returned to a caller.
     served_epochs: BTreeMap<GroupId, RegionEpoch>,
     /// The epochs of each member's routes since that member started.
@@ -79,7 +81,7 @@ impl Placement {
         };
         let passed = now.saturating_sub(at);
         let most = (passed + passed / 20).as_millis() as u64 + 2;
-        if of == term && last.physical_ms > served + most {
+        if of == term && !self.may_skip && last.physical_ms > served + most {
             Err(format!(
                 "C3: {last:?} is served {passed:?} after millisecond {served} in term {term}"
             ))

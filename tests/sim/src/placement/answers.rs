@@ -127,6 +127,7 @@ async fn serve_request(
             Reply::StoreHeartbeat(call!(service.store_heartbeat(said!(it))))
         }
         Question::LockWaits(it) => Reply::Deadlocks(call!(service.report_lock_waits(said!(it)))),
+        Question::Archive(it) => Reply::Archive(Box::new(call!(service.archive_record(*it)))),
         Question::SplitIds(it) => Reply::SplitIds(call!(service.ask_batch_split(said!(it)))),
         Question::FreshId(it) => Reply::FreshId(call!(service.alloc_id(said!(it)))),
         Question::Split(it) => {

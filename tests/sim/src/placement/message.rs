@@ -69,6 +69,8 @@ messages! {
         Region(pdpb::GetRegionByIdRequest),
         /// Requests timestamps.
         Timestamps(pdpb::TsoRequest),
+        /// Reads or replaces the record of the archive.
+        Archive(Box<placement::ArchiveRecordRequest>),
         /// An administrator requests an operator.
         Operate(placement::AddOperatorRequest),
         /// An administrator drains a store, or cancels a drain.
@@ -118,6 +120,8 @@ messages! {
         Region(pdpb::GetRegionResponse),
         /// A batch of timestamps, identified by the last one.
         Timestamps(pdpb::TsoResponse),
+        /// The record of the archive.
+        Archive(Box<placement::ArchiveRecordResponse>),
         /// The member list.
         Members(pdpb::GetMembersResponse),
         /// The result of a request to add or remove a member.

@@ -74,6 +74,7 @@ pub(super) struct SimPlatform {
     pub(super) writes: Arc<Writes>,
     pub(super) capacities: Option<Arc<Capacities>>,
     pub(super) backups: tinykv_backup::Location,
+    pub(super) archive: Option<tinykv_backup::Location>,
     /// Whether some results of the pool arrive late, so that other requests overtake them.
     pub(super) has_slow_pool: bool,
     /// The settings that replace placement's in a seed with watchers.
@@ -175,8 +176,13 @@ fn region_from_reply(reply: Reply) -> Option<Result<Option<metapb::Region>, Call
 }
 
 impl Runtime for SimPlatform {
-    fn backup_place(&self, _: &str) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
-        Ok(self.backups.clone())
+    fn backup_place(&self, url: &str) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
+        Ok(self
+            .archive
+            .as_ref()
+            .filter(|_| url == crate::archives::URL)
+            .unwrap_or(&self.backups)
+            .clone())
     }
 
     fn processors(&self) -> usize {

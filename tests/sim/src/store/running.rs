@@ -99,6 +99,7 @@ impl RunningStore {
             writes: Arc::default(),
             capacities: context.capacities.clone(),
             backups: context.backups.clone(),
+            archive: context.archives.as_ref().map(|it| it.archive.place.clone()),
             has_slow_pool: context.units.is_some() || context.has_only_feeds(),
             feed_settings: context.feeds.as_ref().map(|it| it.settings),
         });
@@ -306,6 +307,9 @@ fn record_event(context: &mut Context, event: &Event) {
             }
             _ => {}
         },
+        Event::Propose(proposal) if let Some(archives) = &context.archives => {
+            archives.ledger().on_proposed(context.now(), proposal)
+        }
         Event::Destroy { .. } => context.report.probe("orphan_destroyed"),
         Event::ForgetTombstone { .. } => context.report.probe("tombstone_forgotten"),
         Event::NewPeersFrom(_) => context.report.probe("new_peers_told_by_their_ids"),

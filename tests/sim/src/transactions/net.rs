@@ -12,7 +12,9 @@ use tinykv_client::routing::{Point, Route, Routes};
 use tinykv_client::wire::{self, Ask};
 use tinykv_env::Prng;
 use tinykv_keys::KeyView;
-use tinykv_proto::pdpb;
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
+use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
+use tinykv_proto::{kvrpcpb, metapb, pdpb};
 use tinykv_replica::StoreId;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
@@ -39,6 +41,12 @@ pub(crate) enum Syscall {
     Locate(KeyView, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
     /// Requests a timestamp from placement.
     Timestamp(oneshot::Sender<u64>),
+    /// Sends a call with this number to placement.
+    ArchiveRecord(
+        u64,
+        Box<ArchiveRecordRequest>,
+        oneshot::Sender<Result<Bytes, Failure>>,
+    ),
     Sleep(Duration, oneshot::Sender<()>),
     Spawn(Task),
 }
@@ -164,6 +172,47 @@ impl Net {
                 () = self.sleep(TIMESTAMP_TIMEOUT) => {}
             }
         }
+    }
+
+    /// Reads or replaces the record of the archive, retrying until placement answers.
+    pub(crate) async fn call_placement(
+        &self,
+        request: ArchiveRecordRequest,
+    ) -> ArchiveRecordResponse {
+        let mut limit = TIMESTAMP_TIMEOUT / 8;
+        loop {
+            let (call, request) = (self.next_attempt_id().call, Box::new(request.clone()));
+            tokio::select! {
+                biased;
+                Ok(bytes) = self.invoke(|done| Syscall::ArchiveRecord(call, request, done)) => {
+                    return Message::decode(bytes).expect("what was encoded can be decoded");
+                }
+                () = self.sleep(limit) => limit = TIMESTAMP_TIMEOUT.min(2 * limit),
+            }
+        }
+    }
+
+    /// Sends a step of an archive to a store, and sometimes a late copy.
+    pub(crate) async fn call_store(
+        self: &Arc<Net>,
+        to: StoreId,
+        request: ArchiveRequest,
+        limit: Duration,
+    ) -> Result<ArchiveResponse, Failure> {
+        let peer = metapb::Peer {
+            store_id: to.0,
+            ..metapb::Peer::default()
+        };
+        let context = kvrpcpb::Context {
+            cluster_id: CLUSTER,
+            peer: Some(peer),
+            ..kvrpcpb::Context::default()
+        };
+        let packet = Asked::from(request).packet(self.next_attempt_id(), context);
+        if !self.is_closing() && self.chance(10) {
+            self.send_late(to, packet.clone());
+        }
+        self.exchange::<ArchiveRequest>(to, limit, packet).await
     }
 
     /// Returns whether the cached routes place all keys in the same region.
@@ -359,7 +408,10 @@ impl Net {
             *is_duplicated = true;
             self.send_late(to, packet.clone());
         }
-        wire::verdict::<R>(self.exchange::<R>(target, packet).await?)
+        wire::verdict::<R>(
+            self.exchange::<R>(StoreId(target.peer.store.0), target.timeout, packet)
+                .await?,
+        )
     }
 
     /// Sends one attempt, which arrives at most once.
@@ -383,20 +435,21 @@ impl Net {
         let packet = request
             .into()
             .packet(self.next_attempt_id(), wire::context(target, CLUSTER));
-        self.exchange::<R>(target, packet).await
+        self.exchange::<R>(StoreId(target.peer.store.0), target.timeout, packet)
+            .await
     }
 
     async fn exchange<R: Ask>(
         &self,
-        target: &Target,
+        to: StoreId,
+        limit: Duration,
         packet: Packet,
     ) -> Result<R::Response, Failure> {
-        let to = StoreId(target.peer.store.0);
         let answer = tokio::select! {
             biased;
             answer = self.invoke(|done| Syscall::Send(to, packet, done)) => answer?,
-            () = self.sleep(target.timeout) => {
-                return Err(Failure::TimedOut { after: target.timeout });
+            () = self.sleep(limit) => {
+                return Err(Failure::TimedOut { after: limit });
             }
         };
         Ok(R::Response::decode(answer).expect("what was encoded can be decoded"))

@@ -11,7 +11,7 @@ use tinykv_proto::kvrpcpb::{self as pb, Context};
 use super::net::{CallFailed, Net};
 use super::pessimistic::STALE_TTL_MS;
 use super::text;
-use tinykv_isolation::history::{Action, History, Transaction, TransactionStatus, Write};
+use tinykv_isolation::history::{Action, History, Transaction, TransactionStatus, Write, balance};
 use tinykv_isolation::jobs::{Job, list};
 
 /// Maximum number of attempts on a locked key before a transaction gives up.
@@ -102,6 +102,20 @@ impl Teller {
             acknowledged_at: None,
         });
         self.history.on_audited();
+    }
+
+    /// Checks that the balances of a promoted standby add up (B7).
+    pub(super) async fn check_total(self) {
+        'snapshot: loop {
+            let (now, mut total) = (self.net.timestamp().await, 0);
+            for account in &self.accounts {
+                let Ok(value) = self.read(account, now).await else {
+                    continue 'snapshot;
+                };
+                total += value.as_deref().and_then(balance).unwrap_or(0);
+            }
+            return assert!(total == 0, "B7: the standby's balances add up to {total}");
+        }
     }
 
     /// Queries a transaction's outcome, and forces a decision if it is still open.

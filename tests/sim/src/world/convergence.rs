@@ -270,10 +270,10 @@ impl World {
                 }
             }
         }
-        let of_units = self
-            .context
-            .units
-            .and_then(|_| find_record_problem(&wanted.pairs));
+        let of_units = (self.context.units.is_some()
+            || self.context.archives.iter().any(|it| it.is_standby()))
+        .then(|| find_record_problem(&wanted.pairs))
+        .flatten();
         of_units.or_else(|| self.context.feeds.as_ref()?.leftover_record(&wanted.pairs))
     }
 }

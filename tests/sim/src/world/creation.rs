@@ -61,8 +61,9 @@ impl World {
         let plot = Plot::of(seed, setup.profile);
         size = plot.map_or(size, |it| it.resize(size, &mut random));
         let has_units = focus::has_units(seed, setup.profile);
+        let has_archive = focus::has_archive(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
-        if focus::has_own_clients(seed, setup.profile) || rebuild.is_some() {
+        if focus::has_own_clients(seed, setup.profile) || rebuild.is_some() || has_archive {
             size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
@@ -82,7 +83,7 @@ impl World {
         let has_bank = !members.is_empty()
             && !is_drill
             && plot.is_none_or(Plot::keeps_all_writes)
-            && random.chance(2);
+            && (has_archive || random.chance(2));
         let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
         let bank = match focus {
             Some(Focus::CommitAfterMerge) => Some(new_bank().only_region_races()),
@@ -131,6 +132,7 @@ impl World {
             .with_limits(seed, plot)
             .with_program(seed)
             .with_feeds(seed)
+            .with_archive(seed)
             .with_replica_reads(seed)
             .with_rot(rot_drill)
     }

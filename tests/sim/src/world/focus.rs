@@ -70,6 +70,11 @@ pub(super) fn may_add_watchers(seed: u64) -> bool {
     matches!(seed % 10, 1 | 3 | 6)
 }
 
+/// Returns whether the seed writes an archive, which a second cluster then follows.
+pub(super) fn has_archive(seed: u64, profile: Profile) -> bool {
+    profile.expects_full_coverage() && matches!(seed % 100, 2 | 17 | 18 | 29 | 38 | 52 | 79 | 87)
+}
+
 /// Returns whether the seed's clients also read at followers.
 pub(super) fn reads_at_followers(seed: u64) -> bool {
     seed % 4 == 1 || seed % SEEDS_PER_FOCUS == 5

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message;
 use tinykv_placement::schedule::ManualRequest;
 use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::pdpb;
@@ -152,6 +153,9 @@ impl World {
                 if self.is_bank(client) {
                     self.with_bank(|bank| bank.on_timestamp(call, last.version()));
                 }
+            }
+            Reply::Archive(response) => {
+                self.with_bank(|bank| bank.on_answer(call, Ok(response.encode_to_vec().into())))
             }
             Reply::Members(response) => self.contacts[client].on_response(&response),
             _ => {}

@@ -94,6 +94,10 @@ impl World {
                 let told = lookup_response(self.find_newest_region(holds), key_view);
                 let _gave_up_waiting = done.send(told);
             }
+            Syscall::ArchiveRecord(call, request, done) => {
+                bank.await_answer(call, done);
+                self.call_placement(client, call, Question::Archive(request));
+            }
             Syscall::Timestamp(done) => {
                 let asked = now.as_nanos() as u64;
                 bank.await_timestamp(asked, done);

@@ -1,0 +1,181 @@
+//! Archives and standbys (B5 to B8, B10).
+//!
+//! The shipped coordinator runs on the bank's machine, through `host`. It crashes, and stalls while
+//! another takes over. The `ledger` has every applied write, and checks each cut against their times. The
+//! `primary`'s operator finally replays every offered cut in a model. A second cluster then follows the
+//! archive under its own faults, and the `standby`'s operator promotes it.
+
+mod host;
+mod ledger;
+mod primary;
+mod standby;
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, OptionFuture};
+use tinykv_archive::{Archive, Coordinator, Timing};
+use tinykv_backup::{Error, Location};
+use tinykv_proto::archive::Record;
+use tinykv_proto::placement::ArchiveRecordRequest;
+
+use super::transactions::Net;
+use ledger::Ledger;
+
+/// The URL under which simulated stores find the archive.
+pub(super) const URL: &str = "archive";
+
+const TIMING: Timing = Timing {
+    cut: Duration::from_millis(100),
+    batch: Duration::from_millis(300),
+    idle_batch: Duration::from_millis(600),
+    base: Duration::from_secs(2),
+    pause_divisor: 5,
+};
+
+/// The operator's script in one cluster.
+pub(super) enum Script {
+    /// Starts archiving, and sometimes stops and starts again.
+    Archive,
+    /// Also switches over, and promotes the cluster itself.
+    SwitchOver,
+    /// Follows the archive of a finished run.
+    Follow(Arc<Archives>),
+}
+
+/// The archive of one cluster, with its operator and its coordinators.
+pub(super) struct Archives {
+    net: Arc<Net>,
+    pub(super) archive: Archive,
+    script: Script,
+    ledger: Mutex<Ledger>,
+    /// Shared with each coordinator that holds the lock for writing.
+    writers: Arc<()>,
+    /// The last record that the operator has read, for messages.
+    seen: Mutex<Record>,
+    is_over: AtomicBool,
+}
+
+impl Archives {
+    pub(super) fn new(net: Arc<Net>, script: Script) -> Archives {
+        Archives {
+            net,
+            archive: Archive {
+                place: Location::in_memory(),
+            },
+            script,
+            ledger: Mutex::default(),
+            writers: Arc::default(),
+            seen: Mutex::default(),
+            is_over: AtomicBool::new(false),
+        }
+    }
+
+    /// Runs the script. A promoted standby then awaits `audit`, which checks its accounts.
+    pub(super) async fn run(self: Arc<Self>, audit: BoxFuture<'static, ()>) {
+        let script = async {
+            match &self.script {
+                Script::Follow(primary) => {
+                    self.follow(primary).await;
+                    audit.await;
+                }
+                _ => self.write().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = Box::pin(script) => self.is_over.store(true, Ordering::Relaxed),
+            () = self.coordinate() => {}
+        }
+    }
+
+    pub(super) fn is_standby(&self) -> bool {
+        matches!(self.script, Script::Follow(_))
+    }
+
+    /// Describes the work that remains after healing, if there is any.
+    pub(super) fn pending_work(&self) -> Option<String> {
+        (!self.is_over.load(Ordering::Relaxed))
+            .then(|| format!("the archive's script has no end: {:?}", self.seen))
+    }
+
+    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs one coordinator after the other. Some stall instead of crashing, and later run beside the next.
+    async fn coordinate(&self) {
+        let mut stalled = None::<BoxFuture<'_, Infallible>>;
+        loop {
+            let mut current = Coordinator::new(self, TIMING).run();
+            let turn = async {
+                self.pause(1_200).await;
+                tokio::select! {
+                    biased;
+                    Some(never) = OptionFuture::from(stalled.take()) => match never {},
+                    () = self.pause(300) => {}
+                }
+                self.pause(1_500).await;
+                if self.net.is_closing() {
+                    std::future::pending().await
+                }
+            };
+            tokio::select! {
+                biased;
+                never = &mut current => match never {},
+                () = turn => {}
+            }
+            stalled = (!self.net.chance(3)).then_some(current);
+        }
+    }
+
+    /// Applies a change to the newest record, once the record allows it.
+    async fn order(&self, change: &(dyn Fn(&mut Record) -> Result<(), Error> + Sync)) {
+        let mut next = self.wait_until(&|it| change(&mut it.clone()).is_ok()).await;
+        // A refusal now means that a call with a lost response has succeeded.
+        while change(&mut next).is_ok() {
+            next.revision += 1;
+            let request = ArchiveRecordRequest {
+                record: Some(next.clone()),
+                ..ArchiveRecordRequest::default()
+            };
+            let stored = self
+                .net
+                .call_placement(request)
+                .await
+                .record
+                .unwrap_or_default();
+            if stored == next {
+                return;
+            }
+            next = stored;
+        }
+    }
+
+    async fn wait_until(&self, is_done: &(dyn Fn(&Record) -> bool + Sync)) -> Record {
+        loop {
+            let record = self
+                .net
+                .call_placement(ArchiveRecordRequest::default())
+                .await
+                .record
+                .unwrap_or_default();
+            self.seen
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone_from(&record);
+            if is_done(&record) {
+                return record;
+            }
+            self.pause(200).await;
+        }
+    }
+
+    async fn pause(&self, ms_max: u64) {
+        self.net
+            .sleep(Duration::from_micros(self.net.random_below(ms_max * 1_000)))
+            .await;
+    }
+}

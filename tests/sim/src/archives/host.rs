@@ -1,0 +1,88 @@
+//! Connects a coordinator to the simulated network and storage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tinykv_archive::ranges::Positions;
+use tinykv_archive::{Host, HostFuture, Lock};
+use tinykv_backup::{Error, Location};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
+use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
+use tinykv_replica::StoreId;
+
+use super::Archives;
+
+/// The network loses single messages, where a real connection would repeat them or break.
+const CALL_TIME_MAX: Duration = Duration::from_millis(500);
+
+impl Archives {
+    fn strikes(&self, one_in: u64) -> bool {
+        !self.net.is_closing() && self.net.chance(one_in)
+    }
+}
+
+impl Host for Archives {
+    fn now(&self) -> Duration {
+        self.net.now()
+    }
+
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.net.sleep(time))
+    }
+
+    fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse> {
+        Box::pin(self.net.call_placement(request).map(Ok))
+    }
+
+    fn store(&self, id: u64, request: ArchiveRequest) -> HostFuture<'_, ArchiveResponse> {
+        Box::pin(async move {
+            // The stores of a round then pause and resume far apart.
+            if self.strikes(8) {
+                self.pause(120).await;
+            }
+            let limit = if self.net.is_closing() {
+                8 * CALL_TIME_MAX
+            } else {
+                CALL_TIME_MAX
+            };
+            let response = self.net.call_store(StoreId(id), request, limit).await;
+
+            response.map_err(|failure| Error::Unavailable(failure.to_string()))
+        })
+    }
+
+    fn split(&self, borders: Vec<Bytes>) -> HostFuture<'_, ()> {
+        panic!("simulated regions are too small for the borders {borders:?}")
+    }
+
+    fn open(&self, _: &str) -> Result<Location, Error> {
+        if self.strikes(15) {
+            Err(Error::Outage("the storage is down".to_owned()))
+        } else {
+            Ok(self.archive.place.clone())
+        }
+    }
+
+    /// A removal takes no simulated time, so only writers hold their lock.
+    fn with_lock<'a>(
+        &'a self,
+        _: &'a Location,
+        lock: Lock,
+        work: HostFuture<'a, ()>,
+    ) -> HostFuture<'a, ()> {
+        Box::pin(async move {
+            let held = Arc::clone(&self.writers);
+            match lock {
+                Lock::Removing if Arc::strong_count(&held) > 2 => Err(Error::InUse(String::new())),
+                _ => work.await,
+            }
+        })
+    }
+
+    fn on_cut(&self, began: Duration, cut: &Cut, positions: &Positions) {
+        self.ledger().on_cut(began, cut, positions);
+    }
+}
