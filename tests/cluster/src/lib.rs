@@ -20,6 +20,7 @@ pub mod http;
 pub mod layout;
 pub mod load;
 pub mod manifests;
+pub mod minio;
 pub mod network;
 pub mod operator;
 pub mod packages;

@@ -1,19 +1,14 @@
 //! Backups to a real S3 server, the MinIO program given by `TINYKV_TEST_MINIO`.
 
 use std::fs;
-use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
-use tinykv_cluster::{free_ports, http};
-use tokio::process::{Child, Command};
-use tokio::time::{interval, timeout};
+use tinykv_cluster::free_ports;
+use tinykv_cluster::minio::{self, SECRET};
 
 use super::faults::assert_all_whole;
-use super::{PATIENCE, cluster, fill};
+use super::{cluster, fill};
 
 const URL: &str = "s3://bucket/nightly";
-const SECRET: &str = "a-secret-for-this-test";
 
 #[tokio::test]
 async fn backups_handle_s3_refusals_and_outages() {
@@ -24,7 +19,7 @@ async fn backups_handle_s3_refusals_and_outages() {
         cluster(1).await,
         format!("127.0.0.1:{}", free_ports(1).expect("a port")[0]),
     );
-    let mut server = minio(&program, cluster.log_dir(), &address).await;
+    let mut server = minio::start(&program, cluster.log_dir(), &address).await;
     let set_credentials = |key: &str, secret: &str| {
         let lines = format!(
             "AWS_ENDPOINT_URL=http://{address}\r\nexport AWS_ACCESS_KEY_ID={key}\nAWS_SECRET_ACCESS_KEY='{secret}'\n"
@@ -51,7 +46,7 @@ async fn backups_handle_s3_refusals_and_outages() {
     cluster.json(&format!("backup create {URL}"));
     server.kill().await.expect("killed");
     cluster.assert_refused(&format!("backup list {URL}"), "Connection refused");
-    let _server = minio(&program, cluster.log_dir(), &address).await;
+    let _server = minio::start(&program, cluster.log_dir(), &address).await;
     cluster.poll_until(&["backup", "create", URL, "--wait"], |_| true);
     assert_eq!(
         cluster.json(&format!("restore {URL} --dry-run"))["equal"],
@@ -59,39 +54,4 @@ async fn backups_handle_s3_refusals_and_outages() {
     );
     assert_all_whole(&cluster, URL);
     assert!(!cluster.logs().contains(SECRET));
-}
-
-async fn minio(program: &str, dir: &Path, address: &str) -> Child {
-    fs::create_dir_all(dir.join("minio/bucket")).expect("made");
-    let server = Command::new(program)
-        .args([
-            "server",
-            "--quiet",
-            "--certs-dir",
-            "minio-certs",
-            "--address",
-            address,
-            "minio",
-        ])
-        .current_dir(dir)
-        .env("HOME", dir)
-        .envs([
-            ("MINIO_ROOT_USER", "tester"),
-            ("MINIO_ROOT_PASSWORD", SECRET),
-        ])
-        .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")])
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn();
-    let (server, mut look) = (
-        server.expect("it starts"),
-        interval(Duration::from_millis(50)),
-    );
-    let ready = async {
-        while http::get(address, "/minio/health/cluster").await.is_err() {
-            look.tick().await;
-        }
-    };
-    timeout(PATIENCE, ready).await.expect("it gets ready");
-    server
 }
