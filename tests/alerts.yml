@@ -57,6 +57,16 @@ tests:
         exp_samples:
           - { labels: '{alertname="TinykvBackupFailed"}', value: 1 }
           - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }
+  # The archive fails briefly, and later permanently.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x30 }
+      - { series: tinykv_archive_failing, values: 0+0x4 1 0+0x14 1+0x10 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 5h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples: [{ labels: '{alertname="TinykvArchiveFailing"}', value: 1 }]
   # A notification has the severity and the runbook.
   - interval: 1h
     input_series:

@@ -158,6 +158,14 @@ groups:
         annotations:
           summary: "the certificate {{ $labels.certificate }} of {{ $labels.instance }} expires within 30 days"
           runbook: docs/troubleshooting.md#a-certificate-expires
+      - alert: TinykvArchiveFailing
+        expr: max(tinykv_archive_failing) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "the archive is not written, or the standby does not follow it: see tinykv-ctl status"
+          runbook: docs/troubleshooting.md#backups-fail-or-are-not-verified
       - alert: TinykvBackupOverdue
         expr: time() - max(tinykv_backup_completed_timestamp_seconds > 0) > 2 * max(tinykv_backup_interval_seconds > 0)
         for: 1h
