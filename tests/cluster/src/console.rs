@@ -27,7 +27,8 @@ impl Cluster {
         self.poll_until(&["status"], |_| true);
     }
 
-    /// Runs the command-line tool against this cluster, with JSON output.
+    /// Runs the command-line tool against this cluster, with JSON output. It uses the files `credentials`
+    /// and `keys` in the log directory for backups.
     ///
     /// # Panics
     /// The tool cannot be started.
@@ -40,6 +41,11 @@ impl Cluster {
             .env(
                 "TINYKV_BACKUP_CREDENTIALS",
                 self.log_dir().join("credentials"),
+            )
+            .envs(
+                Some(self.log_dir().join("keys"))
+                    .filter(|it| it.exists())
+                    .map(|it| ("TINYKV_BACKUP_KEY_FILE", it)),
             )
             .output();
         output.expect("the command line runs")

@@ -1,6 +1,7 @@
 //! The subcommands. Each module defines its flags in `Args` and its entry point in `main`.
 
 mod age;
+mod archive;
 mod backups;
 #[cfg(feature = "mutants")]
 mod bank;
@@ -14,6 +15,7 @@ mod compare_cluster;
 mod compare_engine;
 mod containers;
 mod descriptors;
+mod disaster;
 mod diskfull;
 mod floor;
 mod hosts;
@@ -69,6 +71,8 @@ pub(crate) enum Command {
     FloorReplica(floor::ReplicaArgs),
     Tls(tls::Args),
     Backups(backups::Args),
+    Archive(archive::Args),
+    Disaster(disaster::Args),
     Verification(verification::Args),
     Watch(watch::Args),
     Instructions(instructions::Args),
@@ -106,6 +110,8 @@ impl Command {
             Command::Floor(args) => floor::main(args),
             Command::FloorReplica(args) => floor::replica(args),
             Command::Tls(args) => tls::main(args),
+            Command::Archive(args) => archive::main(args),
+            Command::Disaster(args) => disaster::main(args),
             Command::Backups(args) => backups::main(args),
             Command::Verification(args) => verification::main(args),
             Command::Watch(args) => watch::main(args),
