@@ -1,0 +1,90 @@
+//! Encrypted backups and archives.
+
+use std::fs;
+
+use tinykv_cluster::{Cluster, Node, scenario};
+
+use super::{await_cut, cluster, files, fill};
+
+/// Writes a key file in the log directory. Each key repeats one of the digits.
+fn set_keys(cluster: &Cluster, name: &str, digits: &str) {
+    let lines = String::from_iter(digits.chars().map(|it| it.to_string().repeat(64) + "\n"));
+    fs::write(cluster.log_dir().join(name), lines).expect("written");
+}
+
+#[tokio::test]
+async fn files_are_encrypted_shared_and_useless_without_their_key() {
+    let mut cluster = cluster(1).await;
+    fill(&cluster, 1).await;
+    cluster.json("backup create plain --wait");
+    for name in ["keys", "store-keys"] {
+        set_keys(&cluster, name, "1");
+    }
+    for command in ["backup create b", "archive start a"] {
+        cluster.assert_refused(command, "a key that is missing");
+    }
+    let variable = (
+        "TINYKV_BACKUP_KEY_FILE".to_owned(),
+        cluster.log_dir().join("store-keys").display().to_string(),
+    );
+    cluster.site(Node::Store(0)).environment.extend([variable]);
+    cluster.kill(Node::Store(0)).expect("killed");
+    let cluster = scenario::start(cluster).await.expect("it starts");
+    cluster.assert_refused("backup create plain", "is not encrypted");
+    assert_eq!(cluster.json("restore plain --dry-run")["equal"], 500);
+
+    cluster.json("archive start a --wait");
+    cluster.json("put confidential confidential");
+    cluster.json("backup create b --wait");
+    fill(&cluster, 1).await;
+    assert_eq!(cluster.json("backup create b --wait")["written_bytes"], 0);
+    await_cut(&cluster, &cluster);
+    for folder in [
+        "a/batches",
+        "a/bases",
+        "a/changes",
+        "a/data",
+        "b/backups",
+        "b/data",
+    ] {
+        let finished = files(&cluster, folder)
+            .into_iter()
+            .filter(|it| !it.to_string_lossy().contains('#'));
+        let texts = Vec::from_iter(
+            finished.map(|it| fs::read(it).expect("read").escape_ascii().to_string()),
+        );
+        assert!(
+            !texts.is_empty()
+                && texts
+                    .iter()
+                    .all(|it| it.contains("tinykv1") && !it.contains("confidential")),
+            "{folder}"
+        );
+    }
+
+    cluster.json("del confidential");
+    set_keys(&cluster, "keys", "2");
+    for command in [
+        "restore b --yes",
+        "restore a --at latest --yes",
+        "archive verify a",
+        "backup verify b",
+    ] {
+        cluster.assert_refused(command, "a key that is missing");
+    }
+    cluster.json("archive stop");
+    set_keys(&cluster, "keys", "21");
+    set_keys(&cluster, "store-keys", "2");
+    cluster.assert_refused("restore b --yes", "a key that is missing");
+    assert!(files(&cluster, "a/gaps").is_empty() && files(&cluster, "b/damaged").is_empty());
+
+    set_keys(&cluster, "store-keys", "21");
+    assert_eq!(cluster.json("restore b")["new"], 1);
+    assert_eq!(
+        cluster.json("restore a --at latest --prefix k --dry-run")["equal"],
+        500
+    );
+    cluster.json("backup create b --wait");
+    set_keys(&cluster, "keys", "2");
+    assert_eq!(cluster.json("backup verify b")["keys"], 501);
+}
