@@ -102,7 +102,7 @@ fn event_filter(level: LogLevel) -> Targets {
         LogLevel::Debug => LevelFilter::DEBUG,
         LogLevel::Trace => return Targets::new().with_default(LevelFilter::TRACE),
     };
-    let libraries = ["h2", "hyper", "tower", "tonic"];
+    let libraries = ["h2", "hyper", "object_store", "tower", "tonic"];
     Targets::new()
         .with_default(level)
         .with_targets(libraries.map(|name| (name, level.min(LevelFilter::WARN))))
