@@ -56,6 +56,10 @@ pub(super) struct Archives {
     /// The last record that the operator has read, for messages.
     seen: Mutex<Record>,
     is_over: AtomicBool,
+    /// Whether a store has just paused, and its regions should change before the capture.
+    wants_race: AtomicBool,
+    /// A store that coordinators cannot reach, with the time at which that ends.
+    unreachable: Mutex<(u64, Duration)>,
 }
 
 impl Archives {
@@ -70,6 +74,8 @@ impl Archives {
             writers: Arc::default(),
             seen: Mutex::default(),
             is_over: AtomicBool::new(false),
+            wants_race: AtomicBool::new(false),
+            unreachable: Mutex::default(),
         }
     }
 
@@ -89,6 +95,16 @@ impl Archives {
             () = Box::pin(script) => self.is_over.store(true, Ordering::Relaxed),
             () = self.coordinate() => {}
         }
+    }
+
+    /// Returns whether a change of regions should begin now.
+    pub(super) fn take_race(&self) -> bool {
+        self.wants_race.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns whether the script can continue after a gap.
+    pub(super) fn allows_gaps(&self) -> bool {
+        matches!(self.script, Script::Archive)
     }
 
     pub(super) fn is_standby(&self) -> bool {

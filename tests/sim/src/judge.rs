@@ -15,6 +15,7 @@ const MUST_HIT: &[&str] = &[
     "host_vanished",
     "cut_checked",
     "cut_restored",
+    "journal_abandoned",
     "standby_promoted",
     "switched_over",
     "store_moved",

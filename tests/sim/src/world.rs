@@ -175,6 +175,7 @@ impl World {
             }
             self.on_event(event)?;
             self.run_relayed_calls();
+            self.race_with_cut();
             if self
                 .healed
                 .as_ref()

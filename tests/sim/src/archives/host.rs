@@ -1,6 +1,7 @@
 //! Connects a coordinator to the simulated network and storage.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use futures::future::BoxFuture;
 use tinykv_archive::ranges::Positions;
 use tinykv_archive::{Host, HostFuture, Lock};
 use tinykv_backup::{Error, Location};
+use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 use tinykv_replica::StoreId;
@@ -21,6 +23,20 @@ const CALL_TIME_MAX: Duration = Duration::from_millis(500);
 impl Archives {
     fn strikes(&self, one_in: u64) -> bool {
         !self.net.is_closing() && self.net.chance(one_in)
+    }
+
+    fn is_reachable(&self, store: u64) -> bool {
+        let mut unreachable = self
+            .unreachable
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if self.strikes(80) {
+            *unreachable = (
+                store,
+                self.now() + Duration::from_millis(self.net.random_below(800)),
+            );
+        }
+        unreachable.0 != store || unreachable.1 <= self.now()
     }
 }
 
@@ -39,6 +55,14 @@ impl Host for Archives {
 
     fn store(&self, id: u64, request: ArchiveRequest) -> HostFuture<'_, ArchiveResponse> {
         Box::pin(async move {
+            if !self.is_reachable(id) {
+                self.pause(5).await;
+                return Err(Error::Unavailable("the connection is refused".to_owned()));
+            }
+            if matches!(request.step, Some(Step::PauseUs(_))) && self.strikes(12) {
+                self.wants_race.store(true, Ordering::Relaxed);
+                self.pause(30).await;
+            }
             // The stores of a round then pause and resume far apart.
             if self.strikes(8) {
                 self.pause(120).await;
@@ -49,7 +73,6 @@ impl Host for Archives {
                 CALL_TIME_MAX
             };
             let response = self.net.call_store(StoreId(id), request, limit).await;
-
             response.map_err(|failure| Error::Unavailable(failure.to_string()))
         })
     }

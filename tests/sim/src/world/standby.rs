@@ -1,6 +1,13 @@
-//! The seeds with an archive, and their second cluster.
+//! The seeds with an archive: their own faults, and their second cluster.
 
 use std::time::Duration;
+
+use tinykv_command::archive::{Action, ArchiveCommand};
+use tinykv_command::value::PlacementTime;
+use tinykv_command::{Command, Operation};
+use tinykv_machine::apply::MachineState;
+use tinykv_raft::GroupId;
+use tinykv_replica::{Command as Envelope, Event, Proposal};
 
 use super::{World, focus};
 use crate::archives::Script;
@@ -29,6 +36,57 @@ impl World {
             }
         }
         self
+    }
+
+    /// Changes a region or its leader if the stores are pausing for a cut.
+    pub(super) fn race_with_cut(&mut self) {
+        if self
+            .context
+            .archives
+            .as_ref()
+            .is_some_and(|it| it.take_race())
+            && self.healed.is_none()
+        {
+            match self.context.random.below(3) {
+                0 => self.setup.allows("transfer_leader") && self.transfer(),
+                1 => self.setup.allows("split") && self.split_a_region(),
+                _ => self.setup.allows("merge") && self.merge_a_region(),
+            };
+        }
+    }
+
+    /// Sometimes makes a region's leader drop its journal, as it does with a full one.
+    pub(super) fn maybe_abandon_journal(&mut self, index: usize, group: GroupId) -> Option<()> {
+        let archives = self
+            .context
+            .archives
+            .clone()
+            .filter(|it| it.allows_gaps() && self.context.random.chance(6))?;
+        let host = &mut self.stores[index].host;
+        let state = host.region(group)?;
+        let series = MachineState::decode(&state.machine).ok()?.archive.series;
+        let command = Command {
+            now: PlacementTime(0),
+            operation: Operation::Archive(Box::new(ArchiveCommand {
+                series,
+                action: Action::Abandon,
+            })),
+        };
+        let proposal = Proposal {
+            group,
+            peer: None,
+            term: None,
+            command: Envelope::build(state.region.epoch, command.encoded_len(), |out| {
+                command.encode_into(out)
+            }),
+            deadline: host.local_time(&self.context) + Duration::from_secs(1),
+            answer_by: Duration::MAX,
+            waiter: host.next_waiter_id()?,
+        };
+        archives.ledger().on_proposed(self.context.now(), &proposal);
+        host.post(&mut self.context, Event::Propose(proposal));
+        self.context.report.probe("journal_abandoned");
+        Some(())
     }
 
     /// Runs a second cluster as the standby of this finished one, if there is an archive.

@@ -265,6 +265,7 @@ impl World {
         if let (0, Some(other)) = (racing, beside) {
             self.split(other, &target);
         }
+        self.maybe_abandon_journal(index, group);
         self.admin(index, group, AdminAction::Merge { epoch, target });
         match (racing, beside) {
             (1, Some(other)) => self.admin(other, into, AdminAction::TransferLeader { to: None }),
