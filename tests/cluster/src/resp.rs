@@ -125,7 +125,13 @@ impl Connection {
     /// # Errors
     /// The server does neither before the timeout.
     pub fn is_closed(&mut self) -> io::Result<bool> {
-        Ok(self.stream.fill_buf()?.is_empty())
+        loop {
+            match self.stream.fill_buf() {
+                // A read with a timeout is not restarted after a signal.
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => return Ok(read?.is_empty()),
+            }
+        }
     }
 
     fn read_array(&mut self, count: i64) -> io::Result<Answer> {
