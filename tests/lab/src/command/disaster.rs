@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    // The load must go on while this thread waits for a command.
+    // The load must continue while this thread waits for a command.
     let outcome = tokio::runtime::Runtime::new()
         .map_err(Box::from)
         .and_then(|it| it.block_on(run(args)));
