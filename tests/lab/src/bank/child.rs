@@ -30,17 +30,17 @@ impl SeedResult {
     }
 }
 
-/// Runs seeds from 0 until one fails, and prints one line per seed.
+/// Runs seeds until one fails, and prints one line per seed.
 ///
 /// # Errors
 /// The parent has closed the pipe.
-pub(crate) fn run(mutant: Option<Mutant>, seeds: u64) -> io::Result<()> {
+pub(crate) fn run(mutant: Option<Mutant>, seeds: &[u64]) -> io::Result<()> {
     limit_memory();
     if let Some(mutant) = mutant {
         plant(mutant);
     }
     let mut out = io::stdout().lock();
-    for seed in 0..seeds {
+    for &seed in seeds {
         let failed =
             move |violation: &str| format!("failed {seed} {}", violation.replace('\n', " "));
         sim::on_fatal_violation(move |it| println!("{}", failed(it)));

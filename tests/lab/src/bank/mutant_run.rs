@@ -18,15 +18,15 @@ const SEED_TIME_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct MutantRun {
     /// The mutant to enable; `None` for the control run.
     pub mutant: Option<Mutant>,
-    /// Maximum number of seeds to run, starting from 0.
-    pub seeds: u64,
+    /// The seeds to run, in order.
+    pub seeds: Vec<u64>,
 }
 
 /// The failure that detected a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Detection {
-    /// Number of seeds run, including the one that failed.
-    pub seeds: u64,
+    /// The seed that failed.
+    pub seed: u64,
     /// The check that failed, identified by its id if it has one.
     pub check: String,
     /// The full failure message.
@@ -41,7 +41,8 @@ impl MutantRun {
     pub(crate) fn run(&self, program: &Path) -> Result<Option<Detection>, String> {
         let name = self.mutant.map_or("none".to_owned(), |m| format!("{m:?}"));
         let mut child = Command::new(program)
-            .args(["bank", "--child", &name, "--seeds", &self.seeds.to_string()])
+            .args(["bank", "--child", &name])
+            .args(self.seeds.iter().map(u64::to_string))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -61,8 +62,9 @@ impl MutantRun {
         };
         let status = end(&mut child, failed.is_some()).map_err(|error| error.to_string())?;
         let failed = failed.or_else(|| (!status.success()).then(|| format!("death: {status}")));
-        Ok(failed.map(|violation| Detection {
-            seeds: clean + 1,
+        let seed = self.seeds.get(clean).or(self.seeds.last());
+        Ok(failed.zip(seed).map(|(violation, &seed)| Detection {
+            seed,
             check: check_of(&violation),
             violation,
         }))

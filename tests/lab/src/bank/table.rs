@@ -1,4 +1,4 @@
-//! Formats the results of the bug bank.
+//! Formats and parses the results of the bug bank.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ pub(crate) struct Summary {
     pub mutants: u64,
     /// Number of mutants detected.
     pub found: u64,
-    /// The number of seeds until detection and the check that failed, by mutant.
-    pub seeds_until_found: BTreeMap<String, (u64, String)>,
+    /// The seed and the check that failed, by mutant.
+    pub detections: BTreeMap<String, (u64, String)>,
     /// Names of the mutants that were not detected.
     pub survived: Vec<String>,
 }
@@ -35,8 +35,8 @@ impl Summary {
             match found {
                 Some(found) => {
                     figures.found += 1;
-                    let found = (found.seeds, found.check.clone());
-                    figures.seeds_until_found.insert(name, found);
+                    let found = (found.seed, found.check.clone());
+                    figures.detections.insert(name, found);
                 }
                 None => figures.survived.push(name),
             }
@@ -48,7 +48,7 @@ impl Summary {
 /// Formats the results as a Markdown table with one row per mutant.
 pub(crate) fn markdown(results: &[(Mutant, Option<Detection>)], seeds_max: u64) -> String {
     let mut text = String::from(
-        "| mutant | breaks | seeds until found | found by |\n\
+        "| mutant | breaks | seed | found by |\n\
          | --- | --- | ---: | --- |\n",
     );
     for (mutant, found) in results {
@@ -56,11 +56,39 @@ pub(crate) fn markdown(results: &[(Mutant, Option<Detection>)], seeds_max: u64) 
         let row = match found {
             Some(found) => format!(
                 "| {mutant:?} | {breaks} | {} | {} |\n",
-                found.seeds, found.check
+                found.seed, found.check
             ),
             None => format!("| {mutant:?} | {breaks} | none of {seeds_max} | |\n"),
         };
         text.push_str(&row);
     }
     text
+}
+
+/// Returns the mutants in a table of [`markdown`], each with the seed that detected it.
+pub(crate) fn parse(text: &str) -> Vec<(Mutant, Option<u64>)> {
+    let row = |line: &str| {
+        let mut cells = line.split('|').map(str::trim);
+        Some((Mutant::named(cells.nth(1)?)?, cells.nth(1)?.parse().ok()))
+    };
+    text.lines().filter_map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_round_trips() {
+        let found = Detection {
+            seed: 43,
+            check: "R5".to_owned(),
+            violation: String::new(),
+        };
+        let results = [(Mutant::VotedTwice, Some(found)), (Mutant::StaleRead, None)];
+        assert_eq!(
+            parse(&markdown(&results, 2_000)),
+            [(Mutant::VotedTwice, Some(43)), (Mutant::StaleRead, None)]
+        );
+    }
 }

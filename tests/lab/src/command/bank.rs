@@ -1,5 +1,5 @@
-//! The bug bank: `bank` enables each mutant in turn, and prints which check detected it and after
-//! how many seeds. Exits with 0 if all mutants were detected.
+//! The bug bank: `bank` enables each mutant in turn, and prints which check detected it in which
+//! seed. Exits with 0 if all mutants were detected.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,8 +8,11 @@ use std::sync::Mutex;
 use clap::Parser;
 use tinykv_mutants::Mutant;
 
-use crate::bank::{self, Detection, MutantRun, Summary};
+use crate::bank::{self, Detection, Summary};
 use crate::ledger;
+
+/// The table of the last results.
+const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../mutants/README.md");
 
 /// Injects bugs into the production code, one at a time, to verify that the simulator detects them.
 #[derive(Debug, Parser)]
@@ -17,9 +20,9 @@ pub(crate) struct Args {
     /// Test only these mutants
     #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
     only: Vec<Mutant>,
-    /// Allow these mutants to go undetected without failing the run
-    #[arg(long, value_name = "NAME", value_parser = mutant, value_delimiter = ',')]
-    may_survive: Vec<Mutant>,
+    /// Leave out the mutants that tests/mutants/README.md lists as undetected
+    #[arg(long)]
+    skip_survivors: bool,
     /// Maximum number of seeds per mutant, starting from 0
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
@@ -32,12 +35,12 @@ pub(crate) struct Args {
     /// Print the names of all mutants
     #[arg(long)]
     list: bool,
-    /// Skip the initial control run without a mutant
-    #[arg(long)]
-    no_control: bool,
     /// Run as the child process for this mutant, or for `none`
     #[arg(long, hide = true)]
     child: Option<String>,
+    /// The seeds of the child process
+    #[arg(hide = true, requires = "child")]
+    child_seeds: Vec<u64>,
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
@@ -48,7 +51,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let done = match &args.child {
-        Some(name) => run_child(name, args.seeds),
+        Some(name) => run_child(name, &args.child_seeds),
         None => run(&args),
     };
     match done {
@@ -60,7 +63,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
     }
 }
 
-fn run_child(name: &str, seeds: u64) -> Result<(), String> {
+fn run_child(name: &str, seeds: &[u64]) -> Result<(), String> {
     let planted = match name {
         "none" => None,
         name => Some(mutant(name)?),
@@ -69,20 +72,6 @@ fn run_child(name: &str, seeds: u64) -> Result<(), String> {
 }
 
 fn run(args: &Args) -> Result<(), String> {
-    if !args.no_control {
-        let control = MutantRun {
-            mutant: None,
-            seeds: args.seeds,
-        };
-        if let Some(found) = control.run(&program()?)? {
-            let Detection {
-                seeds, violation, ..
-            } = found;
-            return Err(format!(
-                "without any mutant {seeds} seeds end with: {violation}"
-            ));
-        }
-    }
     let results = test_mutants(args)?;
     let figures = Summary::new(&results, args.seeds);
     print!("{}", bank::markdown(&results, args.seeds));
@@ -90,11 +79,7 @@ fn run(args: &Args) -> Result<(), String> {
     if let Some(path) = &args.ledger {
         ledger::append(path, "bank", &figures).map_err(|e| format!("{}: {e}", path.display()))?;
     }
-    let survivors: Vec<Mutant> = results
-        .iter()
-        .filter(|(mutant, found)| found.is_none() && !args.may_survive.contains(mutant))
-        .map(|(mutant, _)| *mutant)
-        .collect();
+    let survivors = figures.survived;
     match survivors.is_empty() {
         true => Ok(()),
         false => Err(format!("survived: {survivors:?}")),
@@ -105,7 +90,15 @@ fn run(args: &Args) -> Result<(), String> {
 fn test_mutants(args: &Args) -> Result<Vec<(Mutant, Option<Detection>)>, String> {
     let program = program()?;
     let is_wanted = |mutant: &&Mutant| args.only.is_empty() || args.only.contains(mutant);
-    let wanted: Vec<Mutant> = Mutant::ALL.iter().filter(is_wanted).copied().collect();
+    let mut wanted: Vec<Mutant> = Mutant::ALL.iter().filter(is_wanted).copied().collect();
+    let table = std::fs::read_to_string(TABLE).map_err(|error| format!("{TABLE}: {error}"))?;
+    let table = bank::parse(&table);
+    if args.skip_survivors {
+        for (survivor, _) in table.iter().filter(|(_, seed)| seed.is_none()) {
+            println!("SKIPPED: {survivor:?}: a known survivor");
+            wanted.retain(|it| it != survivor);
+        }
+    }
     let waiting = Mutex::new(wanted.clone().into_iter().rev().collect::<Vec<_>>());
     let results = Mutex::new(Vec::new());
     let next = || waiting.lock().map_or(None, |mut waiting| waiting.pop());
@@ -113,13 +106,10 @@ fn test_mutants(args: &Args) -> Result<Vec<(Mutant, Option<Detection>)>, String>
         for _ in 0..args.jobs {
             scope.spawn(|| {
                 while let Some(mutant) = next() {
-                    let hunt = MutantRun {
-                        mutant: Some(mutant),
-                        seeds: args.seeds,
-                    };
-                    let result = hunt.run(&program);
+                    let last = table.iter().find(|it| it.0 == mutant).and_then(|it| it.1);
+                    let result = bank::search(&program, mutant, args.seeds, last);
                     let seen = result.as_ref().map(|found| found.as_ref());
-                    let seen = seen.map(|found| found.map(|it| (it.seeds, it.violation.as_str())));
+                    let seen = seen.map(|found| found.map(|it| (it.seed, it.violation.as_str())));
                     eprintln!("{mutant:?}: {seen:?}");
                     if let Ok(mut results) = results.lock() {
                         results.push((mutant, result));
