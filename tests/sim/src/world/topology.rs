@@ -265,7 +265,10 @@ impl World {
         if let (0, Some(other)) = (racing, beside) {
             self.split(other, &target);
         }
-        self.maybe_abandon_journal(index, group);
+        match beside {
+            Some(other) if racing % 2 == 1 => self.maybe_abandon_journal(other, into),
+            _ => self.maybe_abandon_journal(index, group),
+        };
         self.admin(index, group, AdminAction::Merge { epoch, target });
         match (racing, beside) {
             (1, Some(other)) => self.admin(other, into, AdminAction::TransferLeader { to: None }),
