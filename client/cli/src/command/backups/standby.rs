@@ -293,7 +293,7 @@ fn show_origin(origin: Option<Origin>, global: &Global) {
     let primary = if origin.has_fenced {
         ""
     } else {
-        "; the old cluster was not told to stop"
+        "; the old cluster may still accept writes"
     };
     let outcome = json!({
         "role": "primary", "time": time, "time_ms": cut.began_ms, "is_complete": is_complete,
