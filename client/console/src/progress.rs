@@ -117,15 +117,15 @@ fn line(bytes: u64, total: Option<u64>, records: u64, elapsed: Duration) -> Stri
         0 => String::new(),
         count => format!(" {},", format_records(count)),
     };
-    let told = output::format_size(bytes);
+    let size = output::format_size(bytes);
     let speed = output::format_size(rate as u64);
     match total {
         Some(total) => {
             let left = total.saturating_sub(bytes) as f64 / rate.max(1.0);
             let total = output::format_size(total);
-            format!("{told} of {total},{records} {speed} a second, {left:.0} s to go")
+            format!("{size} of {total},{records} {speed} a second, {left:.0} s to go")
         }
-        None => format!("{told},{records} {speed} a second"),
+        None => format!("{size},{records} {speed} a second"),
     }
 }
 
