@@ -31,7 +31,7 @@ pub(crate) struct Loss {
 pub enum LossRefusal {
     #[error("there is no region {0}; see `region list`")]
     UnknownRegion(GroupId),
-    #[error("region {0} has a leader and a good replica; `delete-range` removes its keys")]
+    #[error("region {0} has a leader and a good replica; `del --prefix` removes its keys")]
     NotLost(GroupId),
     #[error("placement has not heard from store {0} yet: try again in a few seconds")]
     TooEarly(StoreId),
