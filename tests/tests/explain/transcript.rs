@@ -9,6 +9,7 @@
 //! | `~ COMMAND` | repeated until it succeeds |
 //! | `= @NAME POINTER COMMAND` | binds `@NAME` to a value in the command's JSON output |
 //! | `+ N` | starts a store |
+//! | `- N` | kills a placement member |
 //! | `* pause`, `* resume` | pauses or resumes the stores, so that an operator stays running |
 
 use std::fmt::Write;
@@ -50,6 +51,7 @@ async fn command_output_matches_the_transcript() {
     names.extend([
         ("@second", ports[0].to_string()),
         ("@third", ports[1].to_string()),
+        ("@ctl", cluster.binary().display().to_string()),
     ]);
     for line in recorded.lines().filter(|line| !line.starts_with(' ')) {
         let (sign, rest) = line.split_once(' ').unwrap_or_default();
@@ -95,6 +97,9 @@ async fn command_output_matches_the_transcript() {
                 .start(Node::Placement(0))
                 .and(cluster.start(Node::Store(rest.parse().expect(line))))
                 .expect("started"),
+            "-" => cluster
+                .kill(Node::Placement(rest.parse().expect(line)))
+                .expect("killed"),
             "*" => signal_stores(&mut cluster, rest == "pause"),
             _ => {}
         }
@@ -130,14 +135,19 @@ fn the_transcript_has_table_json_and_error_output_for_each_command() {
             .args(format!("{command}-h").split(' '))
             .output();
         let help = String::from_utf8(help.expect("it runs").stdout).expect("text");
-        if let Some((_, listed)) = help.split_once("Commands:\n") {
-            let names = listed
-                .lines()
-                .map_while(|line| line.split_whitespace().next())
-                .filter(|name| *name != "help");
-            commands.extend(names.map(|name| format!("{command}{name} ")));
+        // Arguments and options are indented too, but begin with no letter.
+        let names: Vec<_> = help
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("  ")?.split_once("  ")?.0))
+            .filter(|name| {
+                name.starts_with(char::is_lowercase) && !name.contains(' ') && *name != "help"
+            })
+            .collect();
+        if !names.is_empty() {
+            commands.extend(names.iter().map(|name| format!("{command}{name} ")));
             continue;
         }
+        assert!(!command.is_empty(), "the help lists no commands");
         let own = || {
             cases
                 .iter()
