@@ -163,12 +163,17 @@ impl Plot {
             Plot::Loss => loss_steps(size, random),
             Plot::UnequalDisks => space_steps(store, random),
             Plot::Return => vec![
+                // Balancing gives the store replicas.
+                Calm,
+                Wait(4_000),
+                Resume,
                 away,
                 Remove(store),
                 Wait(3_000),
-                // The stores forget their tombstones in a quiet time.
                 Calm,
-                Wait(8_000),
+                // The stores destroy peers that it knows, and forget their tombstones in a quiet time.
+                Step::SetReplicas(1),
+                Wait(10_000),
                 Strike(Members, Accident::Away),
                 Restart(Stores),
                 Remedy(Store(store)),
