@@ -115,8 +115,11 @@ impl Bank {
     }
 
     /// Replaces the tellers and their backups with clients of Redis's commands.
-    pub(super) fn only_units(mut self) -> Bank {
-        self.application = Some(Arc::new(Application::new(Arc::clone(&self.net))));
+    pub(super) fn only_units(mut self, races_pages: bool) -> Bank {
+        self.application = Some(Arc::new(Application::new(
+            Arc::clone(&self.net),
+            races_pages,
+        )));
         self
     }
 

@@ -52,6 +52,8 @@ pub(super) struct Application {
     net: Arc<Net>,
     /// The kinds of commands in this seed, each repeated according to its weight.
     topics: Vec<Topic>,
+    /// Whether the workers only run [`Application::race_pages`].
+    races_pages: bool,
     state: Mutex<State>,
 }
 
@@ -95,9 +97,10 @@ impl UnitSettings {
 }
 
 impl Application {
-    pub(super) fn new(net: Arc<Net>) -> Application {
+    pub(super) fn new(net: Arc<Net>, races_pages: bool) -> Application {
         Application {
             topics: Topic::random_mix(&net),
+            races_pages,
             net,
             state: Mutex::default(),
         }

@@ -19,6 +19,7 @@ impl Application {
         while !self.net.is_closing() {
             self.pause(60).await;
             match self.net.random_below(30) {
+                _ if self.races_pages => Box::pin(self.race_pages()).await,
                 0..3 => self.watch_and_execute().await,
                 3 => {
                     let command = self.pick(&[

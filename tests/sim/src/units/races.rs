@@ -1,4 +1,4 @@
-//! Requests that overtake a script between its evaluation on the pool and its log entry.
+//! Pairs of requests that race, such as a write that overtakes a script before its log entry.
 
 use std::time::Duration;
 
@@ -16,6 +16,20 @@ impl Application {
         };
         futures::join!(script, write);
         self.reply(read("count")).await;
+    }
+
+    /// Returns the home key and the paged key of [`Application::race_pages`], if this seed runs it.
+    pub(crate) fn raced_keys(&self) -> Option<[&'static str; 2]> {
+        self.races_pages.then_some(["queue", "fields"])
+    }
+
+    /// Rewrites a key's pages just before another region's leader locks and reads them.
+    pub(super) async fn race_pages(&self) {
+        let transaction = self.call(Pipeline {
+            units: vec![vec!["LPOP queue".to_owned(), read("fields")]],
+            ..Pipeline::default()
+        });
+        futures::join!(self.reply(self.set_all_fields()), transaction);
     }
 
     /// Reads a key or a field just after its expiry, which a script removes just before.

@@ -60,7 +60,6 @@ impl World {
         }
         let plot = Plot::of(seed, setup.profile);
         size = plot.map_or(size, |it| it.resize(size, &mut random));
-        let has_units = focus::has_units(seed, setup.profile);
         let has_archive = focus::has_archive(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
         if focus::has_own_clients(seed, setup.profile) || rebuild.is_some() || has_archive {
@@ -127,8 +126,8 @@ impl World {
             safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
         };
-        let world = if has_units { world.with_units() } else { world };
         world
+            .with_units(seed, focus)
             .with_limits(seed, plot)
             .with_program(seed)
             .with_feeds(seed)
@@ -195,8 +194,11 @@ impl World {
         self
     }
 
-    /// Replaces all clients and their keys with those of [`units`].
-    fn with_units(mut self) -> World {
+    /// Replaces all clients and their keys with those of [`units`], if the seed has units.
+    fn with_units(mut self, seed: u64, focus: Option<Focus>) -> World {
+        if !focus::has_units(seed, self.setup.profile) {
+            return self;
+        }
         let random = &mut self.context.random;
         self.context.units = Some(UnitSettings::generate(random));
         self.clients.clear();
@@ -204,7 +206,8 @@ impl World {
             store.host.config.observe_writes = true;
         }
         self.keys = units::KEYS.map(str::to_owned).into();
-        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
+        let races_pages = focus == Some(Focus::LaggingCoordinator);
+        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units(races_pages));
         self
     }
 }

@@ -23,6 +23,8 @@ pub(super) enum Focus {
     SnapshotAfterSplit,
     /// The coordinator of units loses its region, and races with the next leader and its sweeper.
     DeposedCoordinator,
+    /// The coordinator of units has a replica that lacks the newest pages of a locked key.
+    LaggingCoordinator,
     /// Regions split and merge again while watchers are still reading their earlier journals.
     HandOvers,
     /// Placement's only voter is removed while its successor is still joining.
@@ -38,6 +40,7 @@ pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
     match seed % (2 * SEEDS_PER_FOCUS) {
         _ if !profile.expects_full_coverage() => false,
         17 | 33 | 37 | 62 | 87 => true,
+        12 if has_lagging_coordinator(seed) => true,
         11 | 12 | 23 | 61 | 67 | 73 | 83 => seed >= GATE_SEEDS,
         _ => false,
     }
@@ -85,6 +88,10 @@ pub(super) fn has_tight_limits(seed: u64) -> bool {
     matches!(seed % 100, 7 | 33 | 53 | 67)
 }
 
+fn has_lagging_coordinator(seed: u64) -> bool {
+    seed % 400 == 112
+}
+
 /// Returns whether the seed wipes volumes. Such a run is long, so the gate has few.
 fn has_wipes(seed: u64) -> bool {
     seed % if seed < GATE_SEEDS { 500 } else { 100 } == 94
@@ -95,6 +102,7 @@ impl Focus {
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
         match seed % SEEDS_PER_FOCUS {
             _ if !profile.expects_full_coverage() => None,
+            12 if has_lagging_coordinator(seed) => Some(Focus::LaggingCoordinator),
             12 | 37 if has_units(seed, profile) => Some(Focus::DeposedCoordinator),
             5 => Some(Focus::LaggingFollower),
             8 | 38 => Some(Focus::HandOvers),
@@ -112,7 +120,7 @@ impl Focus {
             // Timestamps need placement. With two regions, each merge involves the chased key.
             Focus::CommitAfterMerge => (1, 2),
             Focus::SnapshotAfterSplit => (0, 16),
-            Focus::DeposedCoordinator => (1, 5),
+            Focus::DeposedCoordinator | Focus::LaggingCoordinator => (1, 5),
             Focus::HandOvers => (1, 4),
             Focus::LaggingFollower => (1, 4),
             Focus::Succession => (1, 1),
@@ -152,6 +160,7 @@ impl Focus {
                 "merge",
                 "transfer_leader",
             ],
+            Focus::LaggingCoordinator => &["split", "transfer_leader", "heal"],
             Focus::Wipes => &["split", "split", "merge", "transfer_leader", "crash"],
             Focus::Succession => &["add_member", "remove_member", "remove_member"],
             Focus::DeposedCoordinator => &[

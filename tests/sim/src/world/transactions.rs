@@ -51,7 +51,22 @@ impl World {
                     .for_each(|errand| bank.run_relayed_call(errand))
             });
             self.maybe_depose_coordinator();
+            self.maybe_cut_off_coordinator();
         }
+    }
+
+    /// Keeps the entries of a raced key from the store that coordinates the race, until a healing.
+    fn maybe_cut_off_coordinator(&mut self) -> Option<()> {
+        let keys = self.bank.as_ref()?.application.as_ref()?.raced_keys()?;
+        let [home, paged] = keys.map(|key| {
+            let (region, _) =
+                self.find_newest_region(|it| space::bounds(it).contains_raw(key.as_bytes()))?;
+            Some(self.stores[self.leader(region.id)?].host.id.0)
+        });
+        if home != paged && self.healed.is_none() && self.setup.allows("partition") {
+            self.context.network.cut(paged?, home?);
+        }
+        Some(())
     }
 
     fn maybe_depose_coordinator(&mut self) {
