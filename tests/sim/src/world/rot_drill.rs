@@ -142,12 +142,12 @@ impl World {
     /// Flips a bit in one of a store's tables, if it has any.
     fn rot_a_table(&mut self, index: usize) -> Option<PathBuf> {
         let (host, random) = (&self.stores[index].host, &mut self.context.random);
-        host.running
-            .as_ref()?
-            .engine
-            .lsm()
-            .flush()
-            .expect("the disk has no fault yet");
+        let flushed = host.running.as_ref()?.engine.lsm().flush();
+        // A crash that was planned for one of the store's jobs may strike this flush.
+        if host.computer.env.is_stopped() {
+            return None;
+        }
+        flushed.expect("the disk has no fault yet");
         let mut files = host
             .computer
             .env
