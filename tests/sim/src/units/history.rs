@@ -4,7 +4,7 @@
 //! each pair of placed operations and model state once. Operations that definitely failed are not
 //! recorded, so any effect of theirs is a violation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -63,13 +63,23 @@ impl History {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
+        // Plain depth-first search tries all combinations of unknown outcomes before it revises an
+        // early choice. The second search covers the same states, those with few such outcomes first.
+        self.search(false).or_else(|_| self.search(true))
+    }
+
+    fn search(&self, defers_unknown: bool) -> Result<(), String> {
         let mut operations = Vec::from_iter(&self.operations);
         operations.sort_by_key(|it| it.begin);
         let words = Vec::from_iter(operations.iter().map(|it| it.words()));
-        let (mut stack, mut seen) = (vec![Prefix::default()], BTreeSet::new());
+        // The prefixes to visit, by their number of deferred operations.
+        let mut stacks = BTreeMap::from([(0, vec![Prefix::default()])]);
+        let mut seen = BTreeSet::new();
         let mut furthest: Option<(&Operation, Model<'_>)> = None;
         while seen.len() < STATES_MAX
-            && let Some(mut prefix) = stack.pop()
+            && let Some((deferred, mut prefix)) = stacks
+                .iter_mut()
+                .find_map(|(count, stack)| Some((*count, stack.pop()?)))
         {
             let Some(due) = prefix.open_more(&operations) else {
                 return Ok(());
@@ -77,7 +87,13 @@ impl History {
             if !seen.insert(BuildHasherDefault::<DefaultHasher>::new().hash_one(&prefix)) {
                 continue;
             }
-            stack.extend(prefix.extensions(&operations, &words));
+            for (index, extension) in prefix.extensions(&operations, &words) {
+                let is_deferred = defers_unknown && operations[index].replies.is_none();
+                stacks
+                    .entry(deferred + usize::from(is_deferred))
+                    .or_default()
+                    .push(extension);
+            }
             if furthest
                 .as_ref()
                 .is_none_or(|(it, _)| (it.end, it.follows) < (due.end, due.follows))
@@ -94,12 +110,12 @@ impl History {
 }
 
 impl<'a> Prefix<'a> {
-    /// Returns the prefixes that have one more operation, with the most likely one last.
+    /// Returns each operation that can come next with the longer prefix, the most likely one last.
     fn extensions(
         &self,
         operations: &[&Operation],
         words: &[Vec<Vec<&'a str>>],
-    ) -> Vec<Prefix<'a>> {
+    ) -> Vec<(usize, Prefix<'a>)> {
         let mut extensions = Vec::new();
         for &index in self.open.iter().rev() {
             let (operation, words) = (operations[index], &words[index]);
@@ -126,9 +142,9 @@ impl<'a> Prefix<'a> {
                 };
                 // A read that fits now gains nothing from a later place.
                 if number == unchanged && words.iter().all(|it| READS.contains(&it[0])) {
-                    return vec![extension];
+                    return vec![(index, extension)];
                 }
-                extensions.push(extension);
+                extensions.push((index, extension));
             }
         }
         extensions
