@@ -69,9 +69,10 @@ impl World {
         let count = size.stores;
         let stores: Vec<Store> = (0..count)
             .map(|index| store_host(index, &size, focus, setup, &mut random))
-            .map(|host| match network_drill {
-                Some(_) => host.with_large_log(),
-                None => host,
+            .map(|host| match (&network_drill, plot) {
+                // A store whose log is often full reports that it has no space.
+                (Some(_), _) | (_, Some(Plot::UnequalDisks)) => host.with_large_log(),
+                _ => host,
             })
             .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
             .collect();
