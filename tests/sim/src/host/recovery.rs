@@ -176,7 +176,8 @@ impl<S: StateMachine> Host<S> {
             Some(DataLossFault::FailedSync | DataLossFault::CrashedAtFailedSync) => {}
             None => assert!(
                 damaged.is_empty(),
-                "D5: a crash looks like damage: {damaged:?}"
+                "D5: a crash looks like damage: {damaged:?} in {:?}",
+                Vec::from_iter(groups.iter().filter(|(_, it)| it.log.damaged))
             ),
         }
     }
