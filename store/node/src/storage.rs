@@ -151,6 +151,7 @@ impl Storage {
         let tombstone = |(group, payload): (&GroupId, &bytes::Bytes)| RecoveredTombstone {
             group: *group,
             payload: payload.clone(),
+            applied: self.engine.applied(*group),
         };
         Ok(RecoveredState {
             groups: found.collect(),

@@ -41,20 +41,26 @@ impl Tombstone {
         }
     }
 
-    /// Creates a tombstone found at restart, and resumes dropping its data if needed.
-    pub(crate) fn recovered<S: StateMachine>(
+    /// Creates a tombstone found at restart whose data is gone.
+    pub(crate) fn closed(record: TombstoneRecord) -> Tombstone {
+        Tombstone {
+            record,
+            stage: Stage::Closed,
+        }
+    }
+
+    /// Creates a tombstone found at restart, and resumes dropping its data.
+    pub(crate) fn resumed<S: StateMachine>(
         group: GroupId,
         record: TombstoneRecord,
         awaits_split: bool,
         run: &mut Run<'_, S::Reply>,
     ) -> Tombstone {
         let mut tombstone = Tombstone::recording(record);
-        if awaits_split && tombstone.record.leftover.is_some() {
+        if awaits_split {
             tombstone.stage = Stage::AwaitingSplit;
-        } else if tombstone.record.leftover.is_some() {
-            tombstone.on_recorded::<S>(group, run);
         } else {
-            tombstone.stage = Stage::Closed;
+            tombstone.on_recorded::<S>(group, run);
         }
         tombstone
     }

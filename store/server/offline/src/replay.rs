@@ -66,6 +66,7 @@ pub(super) fn replay(
     let destroyed = |(group, payload): (&GroupId, &Bytes)| RecoveredTombstone {
         group: *group,
         payload: payload.clone(),
+        applied: engine.applied(*group),
     };
     let recovered = Shard::recover(
         config,

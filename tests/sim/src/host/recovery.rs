@@ -89,7 +89,11 @@ impl<S: StateMachine> Host<S> {
         }
         let tombstones = tombstones
             .into_iter()
-            .map(|(group, payload)| RecoveredTombstone { group, payload })
+            .map(|(group, payload)| RecoveredTombstone {
+                group,
+                payload,
+                applied: engine.applied(group),
+            })
             .collect();
         if !installed.is_empty() {
             writer.append(&installed)?;

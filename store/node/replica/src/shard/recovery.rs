@@ -1,6 +1,6 @@
 //! Recovers a shard after a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub struct RecoveredTombstone {
     pub group: GroupId,
     /// Payload of the tombstone record.
     pub payload: Bytes,
+    /// The LSM's applied index of the group; 0 if it has none.
+    pub applied: LogIndex,
 }
 
 /// A birth or tombstone record that cannot be decoded, so a different build must have written it. A
@@ -121,6 +123,7 @@ impl<S: StateMachine> Shard<S> {
                 applied.insert(found.group, birth.peer.id, found.applied);
             }
         }
+        let live: BTreeSet<GroupId> = groups.iter().map(|found| found.group).collect();
         for found in tombstones {
             if planted(Mutant::TombstonesForgotten) {
                 continue;
@@ -140,7 +143,13 @@ impl<S: StateMachine> Shard<S> {
             if awaits_split {
                 shard.tombstones_awaiting_split.insert(group);
             }
-            let tombstone = Tombstone::recovered::<S>(group, record, awaits_split, &mut run);
+            // A peer with an unreadable state records no leftover, but its state must be dropped too.
+            let has_state = found.applied > LogIndex(0) && !live.contains(&group);
+            let tombstone = if record.leftover.is_some() || has_state {
+                Tombstone::resumed::<S>(group, record, awaits_split, &mut run)
+            } else {
+                Tombstone::closed(record)
+            };
             shard.insert_tombstone(group, tombstone);
         }
         for found in unidentified {

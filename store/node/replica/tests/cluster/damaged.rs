@@ -259,6 +259,7 @@ fn destroying_an_unidentified_peer_frees_its_range_and_keeps_old_tombstones() {
     let dead = RecoveredTombstone {
         group: GROUP,
         payload: older.encode(),
+        applied: LogIndex(7),
     };
     let (mut single, effects) = restart(vec![without_birth(GROUP, 7)], vec![dead], &engine);
     assert_eq!(tombstone_of(&effects).peer, HERE);
@@ -448,6 +449,7 @@ fn destroying_a_child_resumes_after_a_restart_with_a_damaged_parent() {
     let dead = RecoveredTombstone {
         group: CHILD,
         payload: record.encode(),
+        applied: LogIndex(0),
     };
     let (mut single, effects) = restart(vec![parent], vec![dead], &engine);
     assert!(effects.destroys.is_empty());
@@ -507,5 +509,31 @@ fn after_log_damage_only_peers_with_new_ids_start_undamaged() {
         single.run(Event::NewPeersFrom(newcomer));
         assert_eq!(reported(&single.run(first_word(CHILD, peer))), []);
         assert!(single.shard.status(CHILD).is_some_and(|it| !it.damaged));
+    }
+}
+
+#[test]
+fn a_restart_drops_the_remaining_state_of_a_peer_without_a_leftover() {
+    let record = TombstoneRecord {
+        peer: Peer::learner(PeerId(1), HERE.store),
+        leftover: None,
+        parent: None,
+        merged_into: None,
+    };
+    let (newer_peer, engine) = parent_found();
+    for (live, applied, expected) in [
+        (vec![], 7, vec![GROUP]),
+        (vec![], 0, vec![]),
+        (vec![newer_peer], 7, vec![]),
+    ] {
+        let dead = RecoveredTombstone {
+            group: GROUP,
+            payload: record.encode(),
+            applied: LogIndex(applied),
+        };
+        let (_, effects) = restart(live, vec![dead], &engine);
+        let destroyed: Vec<_> = effects.destroys.iter().map(|it| it.group).collect();
+        assert_eq!(destroyed, expected);
+        assert!(effects.destroys.iter().all(|it| it.drop.is_empty()));
     }
 }

@@ -399,6 +399,7 @@ pub(crate) fn recover(
         .map(|(group, payload)| RecoveredTombstone {
             group: *group,
             payload: payload.clone(),
+            applied: lsm.current.applied.get(group).copied().unwrap_or_default(),
         });
     (groups.collect(), tombstones.collect())
 }
