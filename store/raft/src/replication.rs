@@ -55,8 +55,10 @@ impl Raft {
         progress.echoed = progress.echoed.max(reply.seq);
         match reply.outcome {
             AppendOutcome::Accepted { matched, durable } => {
+                // A heartbeat without a position, or one from before a compaction, proves only a lower bound.
+                // The next probe shows whether the peer has the last compacted entry.
                 let is_usable = matched >= self.log.truncated().index;
-                if is_usable || !progress.predates_snapshot(reply.seq) {
+                if is_usable || progress.state == PeerState::Replicate {
                     progress.on_accepted(matched, durable);
                 }
             }
