@@ -31,9 +31,13 @@ use measure::Measurements;
 use report::Report;
 use workload::Workload;
 
-/// Number of keys per batch, and of concurrent batches, when the initial keys are written.
+/// Maximum keys and bytes of a batch of the initial keys. A larger value is a batch of its own.
 const FILL_BATCH_KEYS: u64 = 500;
-const FILL_CALLS: usize = 16;
+const FILL_BATCH_BYTES: u64 = 512 << 10;
+
+/// Maximum number and total bytes of the concurrent batches.
+const FILL_CALLS: u64 = 16;
+const FILL_BYTES: u64 = FILL_CALLS * FILL_BATCH_BYTES;
 
 /// Flags of `bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -191,14 +195,17 @@ impl Bench {
         }
         output::print_note(&format!("writing {} keys", self.keys));
         let last = self.keys.get();
-        let batches = (0..last).step_by(FILL_BATCH_KEYS as usize).map(|first| {
+        let value_bytes = u64::from(self.value_size).max(1);
+        let batch_keys = (FILL_BATCH_BYTES / value_bytes).clamp(1, FILL_BATCH_KEYS);
+        let calls = (FILL_BYTES / value_bytes).clamp(1, FILL_CALLS);
+        let batches = (0..last).step_by(batch_keys as usize).map(|first| {
             let mut random = keys::seeded_rng(usize::try_from(first).unwrap_or(usize::MAX));
-            let numbers = first..last.min(first + FILL_BATCH_KEYS);
+            let numbers = first..last.min(first + batch_keys);
             let pairs = numbers.map(|number| (key(number), values.choose(&mut random)));
             let (client, pairs) = (client.clone(), pairs.collect());
             async move { client.batch_put(pairs).await }
         });
-        let mut written = stream::iter(batches).buffer_unordered(FILL_CALLS);
+        let mut written = stream::iter(batches).buffer_unordered(calls as usize);
         while written.try_next().await?.is_some() {}
         Ok(())
     }
