@@ -238,7 +238,10 @@ impl IncomingConnection {
         }
         // The buffer grows with the bytes that arrive, not with the length that a header claims.
         if self.filled == self.buffer.len() {
-            self.buffer.resize(self.filled * 2, 0);
+            // In a development build, `resize` writes byte by byte and would stall the shard.
+            let mut larger = vec![0; self.filled * 2];
+            larger[..self.filled].copy_from_slice(&self.buffer);
+            self.buffer = larger;
         } else if self.filled == 0 && self.buffer.len() > BUFFER_BYTES {
             self.buffer = vec![0; BUFFER_BYTES];
         }
