@@ -98,10 +98,14 @@ fn until(cluster: &Cluster, mut holds: impl FnMut() -> bool) {
     }
 }
 
+fn random_value(bytes: usize) -> Vec<u8> {
+    let mut random = Prng::new(1);
+    (0..bytes).map(|_| random.below(256) as u8).collect()
+}
+
 /// Writes a value that cannot be compressed, through the first store.
 fn set_random(cluster: &Cluster, key: &str, bytes: usize) {
-    let mut random = Prng::new(1);
-    let value: Vec<u8> = (0..bytes).map(|_| random.below(256) as u8).collect();
+    let value = random_value(bytes);
     let mut connection = connect(cluster, 0);
     connection
         .send(&tinykv_cluster::resp::command(&[

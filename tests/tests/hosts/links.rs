@@ -1,6 +1,7 @@
 //! Links that are silent, broken or thin.
 
 use bytes::Bytes;
+use tinykv_client::WriteBatch;
 
 use super::*;
 
@@ -85,6 +86,29 @@ fn a_large_value_on_slow_links_causes_no_election() {
             timelines(cluster),
             cluster.logs()
         );
+    });
+}
+
+#[test]
+fn a_large_raw_transaction_commits_on_slow_links() {
+    on_hosts(1, |cluster, network| {
+        cluster.ctl_ok(&["region", "split", "b", "--wait"]);
+        for key in ["a", "key"] {
+            lead(cluster, key, 0);
+        }
+        // Replicating the value takes longer than the lifetime of a small transaction.
+        for store in [1, 2] {
+            network.limit_bandwidth(Host::Own(Node::Store(store)), 10);
+        }
+        let value = Bytes::from(random_value(4_000_000));
+        let batch = WriteBatch::new().put("a", "1").put("key", value.clone());
+        let found = within_limit(async {
+            let client = tinykv_cluster::load::client(&cluster.placements(), PATIENCE).await?;
+            client.write(batch).await.map_err(|it| it.to_string())?;
+            client.get("key").await.map_err(|it| it.to_string())
+        });
+        assert!(found == Some(value));
+        assert_eq!(redis(cluster, 0, "GET a"), Answer::bulk("1"));
     });
 }
 

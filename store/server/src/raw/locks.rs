@@ -8,7 +8,7 @@ pub(crate) mod coordinator;
 mod span;
 pub(crate) mod sweeper;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,9 +50,9 @@ pub(crate) const LOCK_LOST: RegionError = RegionError::Busy {
     wait: Duration::ZERO,
 };
 
-/// The transactions of units that this store is coordinating. Its sweeper leaves them alone, however
-/// long they take.
-pub(crate) type ActiveTransactions = Arc<Mutex<BTreeSet<Owner>>>;
+/// Transactions that this store is coordinating, each with the additional lifetime that its sweeper
+/// allows.
+pub(crate) type ActiveTransactions = Arc<Mutex<BTreeMap<Owner, Duration>>>;
 
 /// Sends commands to the leaders of a transaction's keys.
 pub(crate) struct Participants {

@@ -126,7 +126,8 @@ impl RawService {
         // Run the coordinator in a separate task, so that it releases the locks even if the client
         // disconnects.
         let (tell, outcome) = oneshot::channel();
-        let task = coordinator::run(participants, transaction, now, memory, tell);
+        let coordinated = Arc::clone(&self.coordinated);
+        let task = coordinator::run(participants, coordinated, transaction, now, memory, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }

@@ -1,6 +1,7 @@
 //! Coordinates one transaction, from acquiring its first lock to releasing its last.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::locking::{
@@ -15,7 +16,9 @@ use tinykv_proto::store::RawUnitsRequest;
 use tinykv_types::call::{Fetch, Request, Response};
 use tokio::sync::oneshot;
 
-use super::{FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks};
+use super::{
+    ActiveTransactions, FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks,
+};
 use crate::serve::ServeError;
 use crate::serve::admission::memory::CallMemory;
 use crate::serve::routing::RegionError;
@@ -24,8 +27,14 @@ pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
     reason: "the commit of the transaction was not confirmed",
 };
 
+/// A transaction's lifetime grows by a second for this many written bytes, so that large values can
+/// cross slow links. It stays limited, because a region that is down must not keep the keys of
+/// other regions locked.
+const BYTES_PER_SECOND_MIN: usize = 128 << 10;
+
 struct Coordinator {
     participants: Participants,
+    coordinated: ActiveTransactions,
     /// The transaction's identity, known once its record is written.
     owner: Option<Owner>,
     /// The last known status of the record.
@@ -39,6 +48,7 @@ struct Coordinator {
 /// Executes a transaction, sends its outcome as soon as it is decided, and then releases the locks.
 pub(crate) async fn run(
     participants: Participants,
+    coordinated: ActiveTransactions,
     transaction: StepList,
     now: PlacementTime,
     memory: CallMemory,
@@ -46,6 +56,7 @@ pub(crate) async fn run(
 ) {
     let mut coordinator = Coordinator {
         participants,
+        coordinated,
         owner: None,
         status: Status::Open,
         locks: Vec::new(),
@@ -158,6 +169,11 @@ impl Coordinator {
                 lock.intent = stored.clone().map_or(Intent::Delete, Intent::Put);
             }
         }
+        if let Some(owner) = &self.owner {
+            let bytes: usize = writes.values().flatten().map(Bytes::len).sum();
+            let extension = Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
+            self.coordinated.lock().insert(owner.clone(), extension);
+        }
         let prepare = |locks: &[Preparation]| Locking::Prepare(fitting_locks(locks));
         self.participants
             .process_groups(&self.locks, prepare)
@@ -175,6 +191,7 @@ impl Coordinator {
 
     async fn release(mut self) {
         let Some(owner) = self.owner else { return };
+        self.coordinated.lock().remove(&owner);
         let keys = |locks: Vec<Preparation>| locks.into_iter().map(|lock| lock.key).collect();
         let mut groups: Vec<Vec<Bytes>> = self.locks.into_iter().map(keys).collect();
         groups.push(self.claims.into_iter().map(|claim| claim.key).collect());

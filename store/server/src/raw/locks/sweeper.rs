@@ -73,7 +73,8 @@ pub(crate) async fn run(context: StoreContext, coordinated: ActiveTransactions) 
             let since = *first_seen.entry(owner.clone()).or_insert(now);
             let open = remains.record.as_ref().filter(|it| !it.is_committed);
             let life = life + TTL_PER_KEY * open.map_or(0, |it| it.keys.len() as u32);
-            let is_old = now >= since + life && !coordinated.lock().contains(&owner);
+            let extension = coordinated.lock().get(&owner).copied().unwrap_or_default();
+            let is_old = now >= (since + life).saturating_add(extension);
             if is_old && ending.len() < TRANSACTIONS_AT_ONCE && ending.insert(owner.clone()) {
                 tasks.push(end(&context, owner, remains));
             }

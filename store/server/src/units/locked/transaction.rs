@@ -161,7 +161,10 @@ impl Transaction {
         else {
             return Err(NO_RESPONSE.into());
         };
-        self.raw.coordinated.lock().insert(owner.clone());
+        self.raw
+            .coordinated
+            .lock()
+            .insert(owner.clone(), Duration::MAX);
         self.owner = Some(owner);
         Arc::make_mut(&mut self.held).has_space = !self.participants.platform.disk_is_low();
         // The record's leader may be another store by now, which lacks the time.
