@@ -12,7 +12,6 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::LsmError;
 use crate::compaction::Reservation;
 use crate::extent;
 use crate::job::RangeClaim;
@@ -21,7 +20,8 @@ use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::table_path;
+use crate::version::{Version, table_path};
+use crate::{LsmError, LsmOptions};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
 /// flush.
@@ -131,17 +131,26 @@ pub(crate) fn rotate_if_due(inner: &Inner) {
     }
 }
 
+/// Returns the freed space up to which deletes justify neither a flush nor a large compaction.
+pub(crate) fn negligible_bytes(version: &Version, options: &LsmOptions) -> u64 {
+    (options.memtable_bytes_max / MEMTABLE_DIVISOR).min(version.bytes() / TREE_DIVISOR)
+}
+
+/// Returns the bytes that point deletes free, if each removes an entry of average size.
+pub(crate) fn freed_by_deletes(version: &Version, deletes: u64) -> u64 {
+    let entries: u64 = version.summaries().iter().map(|it| it.entries).sum();
+    deletes.saturating_mul(version.bytes()) / entries.max(1)
+}
+
 /// Returns whether flushing the active memtable frees enough space to justify the compaction that
 /// may follow.
 fn is_worth_flushing(state: &SuperVersion, inner: &Inner) -> bool {
-    let (bytes, sampled) = (state.version.bytes(), inner.survey.ledger.deleted_bytes());
-    let entries: u64 = state.version.summaries().iter().map(|it| it.entries).sum();
-    let enough = (inner.options.memtable_bytes_max / MEMTABLE_DIVISOR).min(bytes / TREE_DIVISOR);
-    if sampled > enough {
+    let enough = negligible_bytes(&state.version, &inner.options);
+    if inner.survey.ledger.deleted_bytes() > enough {
         return true;
     }
-    // The survey may lag. Assume that each delete removes an entry of average size.
-    let mut freed = state.active.deletes().saturating_mul(bytes) / entries.max(1);
+    // The survey may lag.
+    let mut freed = freed_by_deletes(&state.version, state.active.deletes());
     let fragments = state.active.fragments();
     let mut fragments = fragments.iter();
     while freed <= enough {

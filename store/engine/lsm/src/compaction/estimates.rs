@@ -7,7 +7,7 @@ use super::pick::small_bytes_max;
 use crate::range::KeyRange;
 use crate::table::{ReadPolicy, TableIter};
 use crate::version::{TableFile, Version};
-use crate::{LsmError, LsmOptions, extent, key};
+use crate::{LsmError, LsmOptions, extent, key, reclaim};
 
 /// Range tombstones are compacted early if that writes at most `1 / FREED_DIVISOR` of the bytes that
 /// it frees. Otherwise they leave [garbage](crate::garbage), whose removal touches no other table.
@@ -19,9 +19,7 @@ pub(crate) fn prepare(version: &Version, options: &LsmOptions) {
         return;
     }
     let deleting = version.summaries().iter().flat_map(|it| it.deleting.iter());
-    for file in
-        deleting.filter(|it| it.meta().range_tombstones > 0 && it.frees_enough.get().is_none())
-    {
+    for file in deleting.filter(|it| it.frees_enough.get().is_none()) {
         let is_enough = frees_enough(version, file, options).unwrap_or(true);
         file.frees_enough.get_or_init(|| is_enough);
     }
@@ -34,6 +32,13 @@ fn frees_enough(
     file: &TableFile,
     options: &LsmOptions,
 ) -> Result<bool, LsmError> {
+    // A forced flush may hold nothing but a few deletes, such as those of a moved region's state.
+    if file.meta().has_mostly_deletes()
+        && reclaim::freed_by_deletes(version, file.meta().deletes)
+            > reclaim::negligible_bytes(version, options)
+    {
+        return Ok(true);
+    }
     let (mut freed, mut touched) = (0, BTreeMap::new());
     for range in file.table()?.tombstones().iter() {
         for (_, other) in version.files_in(&range.start, &range.end) {

@@ -22,8 +22,8 @@
 //! are merged with each other first. Moving them down would rewrite far more data than they hold,
 //! and meanwhile their number alone would cause back-pressure.
 //!
-//! When no level is over its target, tables with mostly deletes are moved down to free the deleted
-//! space, and so are range tombstones that free far more than that rewrites.
+//! When no level is over its target, tables with mostly deletes or with range tombstones are moved
+//! down, if that [frees enough space](super::estimates) or costs little.
 //! When no job is running, the levels above the last are drained until
 //! they are small compared with it, because they may hold newer versions of its keys. The lowest
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
@@ -221,10 +221,8 @@ pub(crate) fn pick(
         ..compute_level_targets(version, options)
     };
     let last = version.level_count() - 1;
-    let is_delete_heavy = |file: &TableFile| {
-        file.meta().has_mostly_deletes()
-            || file.meta().range_tombstones > 0 && file.frees_enough.get() != Some(&false)
-    };
+    let is_delete_heavy =
+        |file: &TableFile| file.meta().is_deleting() && file.frees_enough.get() != Some(&false);
     let stale = || {
         (0..last)
             .filter(|level| {

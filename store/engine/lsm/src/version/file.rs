@@ -94,6 +94,11 @@ impl FileMeta {
         self.deletes * 2 > self.entries
     }
 
+    /// Returns whether the table has range tombstones or mostly deletes.
+    pub(crate) fn is_deleting(&self) -> bool {
+        self.range_tombstones > 0 || self.has_mostly_deletes()
+    }
+
     /// Returns whether the table is small enough that it should be merged with its neighbours.
     pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
         self.raw_bytes < options.table_bytes_max / SMALL_TABLE_DIVISOR
@@ -146,7 +151,7 @@ pub(crate) struct TableFile {
     pub(crate) is_collected: std::sync::atomic::AtomicBool,
     pub(crate) samples: SampleCell,
     pub(crate) damage: DamageCell,
-    /// Whether the range tombstones justify a compaction. Set by [`crate::compaction::prepare`].
+    /// Whether the deletes justify a compaction. Set by [`crate::compaction::prepare`].
     pub(crate) frees_enough: OnceLock<bool>,
 }
 

@@ -32,9 +32,7 @@ impl Level {
             }
         }
         let metas = || files.iter().map(|it| it.meta());
-        let deleting = files
-            .iter()
-            .filter(|it| it.meta().range_tombstones > 0 || it.meta().has_mostly_deletes());
+        let deleting = files.iter().filter(|it| it.meta().is_deleting());
         Ok(Level {
             deleting: deleting.cloned().collect(),
             bytes: files.iter().map(|it| it.weight()).sum(),

@@ -40,6 +40,12 @@ fn write(lsm: &Lsm, keys: impl Iterator<Item = u64>, value_bytes: usize) -> f64 
     written as f64 / (after.bytes_in - before.bytes_in) as f64
 }
 
+/// Writes at least `keys` values of 100 bytes, and leaves level 0 empty.
+fn fill(lsm: &Lsm, keys: u64) {
+    let is_needed = |number: &u64| *number < keys || lsm.statistics().levels[0].bytes > 0;
+    write(lsm, (0..).take_while(is_needed), 100);
+}
+
 fn stored(lsm: &Lsm) -> u64 {
     lsm.statistics().levels.iter().map(|it| it.bytes).sum()
 }
@@ -202,4 +208,22 @@ fn values_are_collected_in_short_jobs() {
         assert!(written < 1 << 20, "{written}");
     }
     assert!(stored(&lsm) < 1_400 * 16_000, "{}", stored(&lsm));
+}
+
+#[test]
+fn flushes_of_few_deletes_do_not_rewrite_a_level() {
+    for (seed, keys) in (2_000..20_000).step_by(2_000).enumerate() {
+        let (lsm, mut random) = (open(&SimEnv::new(1)), Prng::new(seed as u64));
+        fill(&lsm, keys);
+        let before = lsm.statistics().compaction_write_bytes;
+        for _ in 0..10 {
+            let mut batch = WriteBatch::new();
+            lsm.write(batch.delete(key(random.below(keys))))
+                .expect("write");
+            lsm.flush().expect("flush");
+            lsm.settle().expect("settle");
+        }
+        let written = lsm.statistics().compaction_write_bytes - before;
+        assert!(written < 16 << 10, "{written} bytes among {keys} keys");
+    }
 }

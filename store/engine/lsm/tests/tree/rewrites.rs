@@ -22,7 +22,9 @@ fn pairs(prefix: &str, count: usize) -> Map {
 
 /// Writes changes beside the lowest and the highest key, flushes them and runs all compactions.
 fn write(driver: &mut Driver, changes: impl IntoIterator<Item = Change>) {
-    let ends = ["a", "z"].map(|key| Change::Delete(Bytes::from(key)));
+    // These are enough deletes to make a compaction due.
+    let ends = (0..8)
+        .flat_map(|at| ["a", "z"].map(|end| Change::Delete(Bytes::from(format!("{end}{at}")))));
     for step in [
         Step::Write(changes.into_iter().chain(ends).collect()),
         Step::Flush,
