@@ -153,7 +153,12 @@ fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTarget
     let multiplier = (options.level_multiplier..MULTIPLIER_MAX)
         .find(suffices)
         .unwrap_or(options.level_multiplier.max(MULTIPLIER_MAX));
-    while base > 1 && bytes[base] > options.level_base_bytes {
+    // In a tree that has shrunk, a level keeps its target until it is empty. Nothing may be merged
+    // past it, and draining it early could rewrite the whole next level for a few keys.
+    let occupied = (1..last)
+        .find(|&level| !version.level(level).is_empty())
+        .unwrap_or(last);
+    while base > occupied || base > 1 && bytes[base] > options.level_base_bytes {
         let ratio = if base == last {
             multiplier.max(LAST_LEVEL_DIVISOR)
         } else {
@@ -163,11 +168,8 @@ fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTarget
         base -= 1;
     }
     bytes[last] = u64::MAX;
-    // Levels above the base that still hold data (the tree has shrunk) are drained first, and
-    // nothing may be merged past them.
-    let occupied = (1..=last).find(|&level| !version.level(level).is_empty());
     LevelTargets {
-        base: occupied.map_or(base, |level| level.min(base)),
+        base,
         bytes,
         room: u64::MAX,
     }

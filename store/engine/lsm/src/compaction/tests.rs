@@ -163,6 +163,18 @@ fn levels_above_the_base_are_drained_and_not_skipped() {
 }
 
 #[test]
+fn a_level_keeps_its_share_when_the_tree_shrinks() {
+    for bytes in [110, 100, 50] {
+        let is_due = |upper| {
+            let tables = [(3, meta(2, "a-z", upper)), (4, meta(1, "a-z", bytes))];
+            pick(&version(&tables), &options(), &[]).is_some()
+        };
+        assert!(!is_due(bytes / 10), "{bytes} bytes");
+        assert!(is_due(bytes / 10 + 1), "{bytes} bytes");
+    }
+}
+
+#[test]
 fn the_table_with_the_least_overlap_is_compacted_first() {
     let version = version(&[
         (3, meta(1, "a-c", 200)),
