@@ -8,7 +8,11 @@ use bytes::Bytes;
 use crate::version::TableFile;
 
 /// A table of the last level may end at a boundary from `1 / BOUNDARY_DIVISOR` of the full size.
+/// Smaller tables are also not worth a cut in the level above.
 const BOUNDARY_DIVISOR: u64 = 8;
+
+/// Keys are sparse if they have less than `1 / SPARSE_DIVISOR` of the size of the table below them.
+const SPARSE_DIVISOR: u64 = 64;
 
 /// Maximum number of times that the boundary is looked up for one table.
 const LOOKUPS_MAX: u64 = 64;
@@ -25,7 +29,8 @@ pub trait Boundaries: Debug + Send + Sync {
 #[derive(Clone, Copy)]
 pub(crate) enum Alignment<'a> {
     None,
-    /// The starts of the next level's tables, so that fewer of those overlap two tables.
+    /// The starts of the next level's tables, so that fewer of those overlap two tables, and the
+    /// ends of those below sparse keys, so that a busy range moves down without rewriting them.
     Tables(&'a [Arc<TableFile>]),
     Ranges(&'a dyn Boundaries),
 }
@@ -36,6 +41,9 @@ pub(super) struct Cut {
     /// The size at which `end` is looked up again, because ranges split during a compaction.
     lookup_bytes: u64,
     end: Option<Bytes>,
+    /// The index of the first table of the next level that does not end before the latest key, and
+    /// the output's size when that index was set.
+    below: Option<(usize, u64)>,
 }
 
 impl Cut {
@@ -47,6 +55,13 @@ impl Cut {
         last: &[u8],
         next: &[u8],
     ) -> bool {
+        if let Alignment::Tables(tables) = alignment
+            && let Some((below, above)) = self.pass_table(tables, bytes, last, next)
+            && below >= bytes_max / BOUNDARY_DIVISOR
+            && above < below / SPARSE_DIVISOR
+        {
+            return true;
+        }
         match alignment {
             Alignment::Ranges(_) if last.first() != next.first() => return true,
             _ if bytes < self.lookup_bytes => {}
@@ -62,5 +77,25 @@ impl Cut {
             _ => {}
         }
         bytes >= bytes_max || self.end.as_ref().is_some_and(|end| *end <= next)
+    }
+
+    /// If one of `tables` contains `last` but not `next`, returns its size and that of the output
+    /// above it.
+    fn pass_table(
+        &mut self,
+        tables: &[Arc<TableFile>],
+        bytes: u64,
+        last: &[u8],
+        next: &[u8],
+    ) -> Option<(u64, u64)> {
+        let find = |key| tables.partition_point(|it| it.meta().range.ends_before(key));
+        let (index, start) = *self.below.get_or_insert_with(|| (find(last), 0));
+        let table = tables.get(index)?.meta();
+        if !table.range.ends_before(next) {
+            return None;
+        }
+        self.below = Some((find(next), bytes));
+        let sizes = (table.size, bytes.saturating_sub(start));
+        table.range.contains(last).then_some(sizes)
     }
 }

@@ -227,3 +227,16 @@ fn flushes_of_few_deletes_do_not_rewrite_a_level() {
         assert!(written < 16 << 10, "{written} bytes among {keys} keys");
     }
 }
+
+#[test]
+fn a_busy_range_does_not_take_scattered_writes_down() {
+    for (seed, busy) in [0, 4_000, 20_000].into_iter().enumerate() {
+        let (lsm, mut random) = (open(&SimEnv::new(1)), Prng::new(seed as u64));
+        fill(&lsm, 18_000);
+        let before = (lsm.statistics().compaction_write_bytes, stored(&lsm));
+        write(&lsm, (0..30).map(|_| random.below(18_000)), 10);
+        write(&lsm, busy..busy + 500, 1_000);
+        let written = lsm.statistics().compaction_write_bytes - before.0;
+        assert!(written < before.1 * 2 / 3, "{written} bytes at key {busy}");
+    }
+}
