@@ -1,7 +1,7 @@
 //! Links that are silent, broken or thin.
 
 use bytes::Bytes;
-use tinykv_client::WriteBatch;
+use tinykv_client::{Options, RawClient, WriteBatch};
 
 use super::*;
 
@@ -91,23 +91,47 @@ fn a_large_value_on_slow_links_causes_no_election() {
 
 #[test]
 fn a_large_raw_transaction_commits_on_slow_links() {
+    write_large_batch_slowly(|_| {});
+}
+
+#[test]
+fn a_raw_transaction_is_retried_after_a_new_leader_rolls_it_back() {
+    write_large_batch_slowly(|cluster| {
+        let deadline = Duration::from_millis(200);
+        let is_locked_or_written = || {
+            within_limit(async {
+                let client = RawClient::new(&cluster.placements(), Options { deadline });
+                Ok(!matches!(client.get("a").await, Ok(None)))
+            })
+        };
+        until(cluster, is_locked_or_written);
+        lead(cluster, "a", 1);
+    });
+}
+
+/// Writes a batch across two regions, and runs `meanwhile` beside it. Replicating the batch takes
+/// longer than the lifetime of a small transaction.
+fn write_large_batch_slowly(meanwhile: impl FnOnce(&Cluster) + Send) {
     on_hosts(1, |cluster, network| {
         cluster.ctl_ok(&["region", "split", "b", "--wait"]);
         for key in ["a", "key"] {
             lead(cluster, key, 0);
         }
-        // Replicating the value takes longer than the lifetime of a small transaction.
         for store in [1, 2] {
             network.limit_bandwidth(Host::Own(Node::Store(store)), 10);
         }
         let value = Bytes::from(random_value(4_000_000));
         let batch = WriteBatch::new().put("a", "1").put("key", value.clone());
-        let found = within_limit(async {
-            let client = tinykv_cluster::load::client(&cluster.placements(), PATIENCE).await?;
+        let placements = cluster.placements();
+        let write = async {
+            let client = tinykv_cluster::load::client(&placements, PATIENCE).await?;
             client.write(batch).await.map_err(|it| it.to_string())?;
             client.get("key").await.map_err(|it| it.to_string())
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert!(within_limit(write) == Some(value)));
+            meanwhile(cluster);
         });
-        assert!(found == Some(value));
         assert_eq!(redis(cluster, 0, "GET a"), Answer::bulk("1"));
     });
 }

@@ -69,14 +69,10 @@ impl Participants {
     /// Sends a command to the region that contains its first key. After an error, the command may
     /// still have been applied.
     pub(crate) async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
-        if let Some(own) = &self.own {
-            match Box::pin(own.execute_locking_if_leader(&command, self)).await {
-                Some(Ok(answer)) => return Ok(answer),
-                Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => {
-                    return Err(full);
-                }
-                _ => {}
-            }
+        match self.call_locally(&command).await {
+            Some(Ok(answer)) => return Ok(answer),
+            Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => return Err(full),
+            _ => {}
         }
         if self.platform.now() >= self.deadline {
             return Err(NO_RESPONSE);
@@ -92,6 +88,11 @@ impl Participants {
         let response = self.platform.call_raw_leader(key, request, self.deadline);
         let answer = response.await.ok_or(NO_RESPONSE)?.answer;
         Answer::decode(&answer).map_err(|_| NO_RESPONSE)
+    }
+
+    /// Executes a command at most once. Returns `None` unless this store leads its region.
+    async fn call_locally(&self, command: &Locking) -> Option<Result<Answer, ServeError>> {
+        Box::pin(self.own.as_ref()?.execute_locking_if_leader(command, self)).await
     }
 
     /// Sends a request that only reads to the region that contains `key`.

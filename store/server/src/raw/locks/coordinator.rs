@@ -27,6 +27,11 @@ pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
     reason: "the commit of the transaction was not confirmed",
 };
 
+const NOT_COMMITTED: RegionError = RegionError::Busy {
+    reason: "the transaction took too long, or its first region changed before the commit",
+    wait: Duration::ZERO,
+};
+
 /// A transaction's lifetime grows by a second for this many written bytes, so that large values can
 /// cross slow links. It stays limited, because a region that is down must not keep the keys of
 /// other regions locked.
@@ -179,14 +184,28 @@ impl Coordinator {
             .process_groups(&self.locks, prepare)
             .await?;
         if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
-            // A missing record also leaves the outcome unknown: an earlier attempt may have
-            // committed the transaction, and the sweeper may have finished it.
-            match self.participants.decide(owner, Decision::Commit).await {
-                Ok(Status::Committed) => self.status = Status::Committed,
-                _ => return Err(IN_DOUBT),
-            }
+            self.commit_record(owner).await?;
+            self.status = Status::Committed;
         }
         Ok(())
+    }
+
+    /// Commits the record. Any error but [`IN_DOUBT`] means that the transaction has no effect.
+    ///
+    /// A missing record proves a rollback only to the first attempt: after that, the sweeper may have
+    /// finished a commit. Calls to other stores are repeated, so the first attempt is always local.
+    async fn commit_record(&self, owner: &Owner) -> Result<(), RegionError> {
+        let commit = Locking::Decide(owner.clone(), Decision::Commit);
+        match self.participants.call_locally(&commit).await {
+            Some(Ok(Answer::Status(Status::Committed))) => Ok(()),
+            Some(Err(
+                ServeError::Region(RegionError::Undetermined { .. }) | ServeError::Storage(_),
+            )) => match self.participants.call(commit).await {
+                Ok(Answer::Status(Status::Committed)) => Ok(()),
+                _ => Err(IN_DOUBT),
+            },
+            Some(Ok(_) | Err(_)) | None => Err(NOT_COMMITTED),
+        }
     }
 
     async fn release(mut self) {
