@@ -12,6 +12,10 @@
 //!   every metric.
 //! * If the version supports them: `transactional.tsv.zst` and `users.json` of that cluster,
 //!   `redis-commands.txt`, and `backup.tar.zst` with its raw keys in `backup.jsonl.zst`.
+//! * Since 0.1.4: `values.tar.zst`, a killed cluster with value files, and its contents in
+//!   `values.jsonl.zst`. `encrypted.tar.zst` has that cluster's `backup` and `archive`, and their
+//!   `sample.key`.
+//! * `examples`: the example programs that are new or changed in the version.
 //!
 //! The module `backup` restores the samples in `tests/compat/backups`, and `lab kill9 upgrade` runs
 //! released programs beside this one.
@@ -36,5 +40,13 @@ fn versions() -> Vec<PathBuf> {
         .collect();
     versions.sort();
     assert!(!versions.is_empty(), "no version is there");
+    versions
+}
+
+/// Returns the directories of the versions that have the sample `name`.
+fn versions_with(name: &str) -> Vec<PathBuf> {
+    let mut versions = versions();
+    versions.retain(|it| it.join(name).exists());
+    assert!(!versions.is_empty(), "no version has {name}");
     versions
 }

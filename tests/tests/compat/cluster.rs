@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, ProcessConfig, Site, free_ports, http, scenario};
+use tinykv_cluster::{Cluster, Node, ProcessConfig, Site, free_ports, http, scenario};
 
-use super::{archive, binary, versions};
+use super::{archive, binary, versions, versions_with};
 
 #[test]
 fn a_cluster_of_every_version_opens_whole_and_its_metrics_are_still_there() {
@@ -110,12 +110,7 @@ fn users(path: &Path) -> serde_json::Value {
 
 #[test]
 fn a_backup_of_every_version_restores() {
-    let with_backups = versions()
-        .into_iter()
-        .filter(|it| it.join("backup.tar.zst").exists());
-    let with_backups: Vec<_> = with_backups.collect();
-    assert!(!with_backups.is_empty());
-    for version in with_backups {
+    for version in versions_with("backup.tar.zst") {
         // A saved rule asks for three stores.
         let mut cluster = Cluster::new(binary(), 1, 3).expect("a plan");
         cluster.start_stores(3);
@@ -137,6 +132,54 @@ fn a_backup_of_every_version_restores() {
             assert!(cluster.ctl_ok(&["rule", "list"]).contains("item/"));
         }
         let expected = archive::read(&version.join("backup.jsonl.zst")).expect("its content");
+        assert_eq!(compare(&cluster, &expected), Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn value_files_of_every_version_open_whole() {
+    for version in versions_with("values.tar.zst") {
+        let dir = tempfile::tempdir().expect("a directory");
+        archive::unpack(&version.join("values.tar.zst"), dir.path()).expect("an archive");
+        let expected = archive::read(&version.join("values.jsonl.zst")).expect("its content");
+        let (members, stores) = planned(&dir.path().join("data")).expect("the directories");
+        let mut cluster = Cluster::at(binary(), dir.path(), members, stores).expect("a plan");
+        // Start twice, to verify that the data written by the first start is readable.
+        for start in 1..=2 {
+            cluster = scenario::start(cluster).await.expect("it starts");
+            assert_eq!(compare(&cluster, &expected), Ok(()), "start {start}");
+            cluster.kill_all().expect("killed");
+        }
+    }
+}
+
+#[test]
+fn an_encrypted_backup_of_every_version_restores() {
+    assert_encrypted_samples_restore("restore backup");
+}
+
+#[test]
+fn an_encrypted_archive_of_every_version_restores() {
+    assert_encrypted_samples_restore("restore archive --at latest");
+}
+
+/// Runs `command` on an empty cluster, in a directory with the contents of `encrypted.tar.zst`.
+fn assert_encrypted_samples_restore(command: &str) {
+    for version in versions_with("encrypted.tar.zst") {
+        let mut cluster = Cluster::new(binary(), 1, 1).expect("a plan");
+        archive::unpack(&version.join("encrypted.tar.zst"), cluster.log_dir()).expect("an archive");
+        // The harness gives the file of this name to `tinykv-ctl`.
+        let keys = cluster.log_dir().join("keys");
+        std::fs::rename(cluster.log_dir().join("sample.key"), &keys).expect("the key");
+        let variable = (
+            "TINYKV_BACKUP_KEY_FILE".to_owned(),
+            keys.display().to_string(),
+        );
+        cluster.site(Node::Store(0)).environment.extend([variable]);
+        cluster.start_stores(1);
+
+        cluster.json(command);
+        let expected = archive::read(&version.join("values.jsonl.zst")).expect("its content");
         assert_eq!(compare(&cluster, &expected), Ok(()));
     }
 }

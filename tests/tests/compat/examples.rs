@@ -29,3 +29,10 @@ mod outcomes_0_1_3;
 mod transactions_0_1_3;
 #[path = "../../compat/71b9c70/examples/watch.rs"]
 mod watch_0_1_3;
+
+#[path = "../../compat/9137c89/examples/cache.rs"]
+mod cache_0_1_4;
+#[path = "../../compat/9137c89/examples/job_queue.rs"]
+mod job_queue_0_1_4;
+#[path = "../../compat/9137c89/examples/unique_index.rs"]
+mod unique_index_0_1_4;

@@ -3,12 +3,11 @@
 use tinykv_engine::{Direction, Standalone, StandaloneOptions};
 use tinykv_env::OsEnv;
 
-use super::{archive, versions};
+use super::{archive, versions_with};
 
 #[test]
 fn an_embedded_store_of_every_version_opens_whole() {
-    let mut versions = versions();
-    versions.retain(|it| it.join("standalone.tar.zst").exists());
+    let versions = versions_with("standalone.tar.zst");
     assert!(versions.len() >= 2, "{versions:?}");
     for version in versions {
         let dir = tempfile::tempdir().expect("a directory");
