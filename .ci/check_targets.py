@@ -67,9 +67,10 @@ def features(*selection: str) -> set[str]:
     return {line.removesuffix(" (*)") for line in tree.splitlines()}
 
 
-def check_features() -> Iterator[str]:
-    product = features("--package", "tinykv-ctl", "--edges", "no-dev")
-    everything = features("--workspace", "--features", "tinykv-tests/tikv-client")
+def check_features(edges: str) -> Iterator[str]:
+    """Compares the product's packages with the tests', following the given edges of `cargo tree`."""
+    product = features("--package", "tinykv-ctl", "--edges", edges)
+    everything = features("--workspace", "--features", "tinykv-tests/tikv-client", "--edges", f"{edges},dev")
     for line in sorted(product - everything):
         package = line.partition(" [")[0]
         wider = [other for other in everything if other.startswith(f"{package} [")]
@@ -78,7 +79,8 @@ def check_features() -> Iterator[str]:
 
 def main() -> None:
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version", "1"))
-    violations = list(check_features())
+    # Macros and build scripts have their own copy of a package, which can hide a change of the linked one.
+    violations = sorted({*check_features("normal,build"), *check_features("normal,no-proc-macro")})
     for package in metadata["packages"]:
         violations.extend(check_harnesses(package))
         if (package["id"] in metadata["workspace_default_members"]) == (package["name"] in TEST_TOOLS):
