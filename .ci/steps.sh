@@ -9,14 +9,23 @@ scratch=$(mktemp -d)
 beside_pid=
 trap '[ -z "$beside_pid" ] || kill -- "-$beside_pid" || true; rm -rf "$scratch"' EXIT
 
-# step NAME COMMAND...: runs a command and prints its duration.
-step() {
-    local name=$1 begin=$SECONDS
+# cpu_seconds PID: prints the user and system time of a shell and of the descendants that have been waited for.
+cpu_seconds() {
+    awk -v ticks="$(getconf CLK_TCK)" '{ printf "%.0f", ($14 + $15 + $16 + $17) / ticks }' "/proc/$1/stat"
+}
+
+# step NAME COMMAND...: runs a command, and prints its duration and CPU time. The subshell keeps that time apart
+# from the time of a step in the background, so the variables that a command sets end with its step.
+step() (
+    local name=$1 begin=$SECONDS shell=$BASHPID
     shift
     printf '\n=== %s\n' "$name"
     "$@"
-    printf -- '--- %s: %s s\n' "$name" $((SECONDS - begin))
-}
+    # `set -e` has no effect here if the caller tests the result.
+    local result=$?
+    printf -- '--- %s: %s s, %s CPU s\n' "$name" $((SECONDS - begin)) "$(cpu_seconds "$shell")"
+    return "$result"
+)
 
 # beside NAME COMMAND...: runs a step in the background, until `join` prints its output.
 beside() {
@@ -64,10 +73,10 @@ use_tools() {
     fi
 }
 
-# passed [SKIPPED]: prints the last line of a run.
+# passed [SKIPPED]: prints the summary of a run.
 passed() {
     local skips=${1:+skipped: $1}
     : "${skips:=nothing was skipped}"
     [ -n "${TINYKV_TEST_NO_SKIPS:-}" ] || skips="without root, see the lines that begin with SKIPPED"
-    printf '\nall of it passed in %s s; %s\n' "$SECONDS" "$skips"
+    printf '\nall of it passed in %s s and %s CPU s; %s\n' "$SECONDS" "$(cpu_seconds $$)" "$skips"
 }
