@@ -152,6 +152,7 @@ impl Mutant {
             Mutant::StoresUnasked => "M14, M16",
             Mutant::UnconfirmedVoterRemoved => "M10",
             Mutant::RoomIgnored | Mutant::LowStoreUnrelieved => "M17",
+            Mutant::FailedOpenReported => "M18",
             Mutant::TokenBeforeClaim => "K9",
             Mutant::ClaimReused => "K9",
             Mutant::TokenStoredUnconditionally => "K9, K10",

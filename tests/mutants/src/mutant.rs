@@ -356,6 +356,8 @@ pub enum Mutant {
     RoomIgnored,
     /// A store that is low on space keeps its replicas.
     LowStoreUnrelieved,
+    /// A leader that fails to open its region reports it at once, which repeats the attempt.
+    FailedOpenReported,
     /// A lock's token is allocated before its key is claimed.
     TokenBeforeClaim,
     /// All claims of one acquisition are equal, so a late write of a token matches a later claim.
@@ -600,6 +602,7 @@ impl Mutant {
         Mutant::UnconfirmedVoterRemoved,
         Mutant::RoomIgnored,
         Mutant::LowStoreUnrelieved,
+        Mutant::FailedOpenReported,
         Mutant::TokenBeforeClaim,
         Mutant::ClaimReused,
         Mutant::TokenStoredUnconditionally,

@@ -502,6 +502,12 @@ impl Context {
         call: u64,
         question: Question,
     ) {
+        if let Question::RegionHeartbeat(heartbeat) = &question
+            && let Some(region) = &heartbeat.region
+        {
+            let now = self.now();
+            self.invariants.heartbeats.on_send(now, GroupId(region.id));
+        }
         let delays = self.network.send(from.address(), to.0, &mut self.random);
         if let Some(delay) = delays.first() {
             let asked = PlacementCall {

@@ -2,6 +2,7 @@
 //! `docs/guarantees.md` and `docs/contributing/invariants.md`.
 
 mod durable;
+mod heartbeats;
 mod losses;
 mod placement;
 mod rounds;
@@ -16,6 +17,7 @@ use tinykv_replica::{ObservedEntry, PeerMessage, ReadGrant, Region, StoreId};
 use super::placement::GROUP;
 use durable::Durable;
 pub(super) use durable::RecoveredLog;
+use heartbeats::Heartbeats;
 use losses::WarnedLoss;
 use placement::Placement;
 use rounds::Rounds;
@@ -52,6 +54,8 @@ pub(super) struct Invariants {
     pub(super) durable: Durable,
     /// The ids, timestamps and routes that placement has served.
     pub(super) placement: Placement,
+    /// The recent heartbeats of regions to placement.
+    pub(super) heartbeats: Heartbeats,
     /// The heartbeat rounds that voters have acknowledged to their leaders.
     pub(super) rounds: Rounds,
     /// The promises between stores, and the peers that they bind.

@@ -102,6 +102,7 @@
 //! | M13, M14 | `world/rebuild`: one seed in fifty loses placement; M9 holds across the rebuild |
 //! | M16 | `world/script`: no member serves from an older copy; M8 and M9 hold across it |
 //! | M17 | `world/space`: no store holds more than its disk allows, and placement comes to rest |
+//! | M18 | `invariants/heartbeats` |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
 //! | B5 to B8, B10 | `archives`: eight seeds in a hundred |
 //! | K8 | `transactions/commit`: a rejected commit has no effect |

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tinykv_keys::KeyView;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId, Role};
@@ -84,6 +85,15 @@ enum SendOutcome {
     NotLedHere,
     /// The stream is full or broken.
     NoRoom,
+}
+
+/// The source of an admin action.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// An order of placement, which limits how often it repeats one.
+    Order,
+    /// The sending of a heartbeat. Each heartbeat repeats the action until it succeeds.
+    Heartbeat,
 }
 
 impl Reporter {
@@ -253,7 +263,7 @@ impl Reporter {
     fn execute(&self, order: Order) {
         let Order { group, task } = order;
         match task {
-            Task::Admin(action) => self.run_admin_action(group, action),
+            Task::Admin(action) => self.run_admin_action(group, action, Origin::Order),
             Task::Split { epoch, places } => self.split(group, epoch, places),
         }
     }
@@ -270,13 +280,14 @@ impl Reporter {
         self.context.platform.spawn("split", Box::pin(split));
     }
 
-    fn run_admin_action(&self, group: GroupId, action: AdminAction) {
+    fn run_admin_action(&self, group: GroupId, action: AdminAction, origin: Origin) {
         let (platform, changed_regions) = (&self.context.platform, &self.context.changed_regions);
         let deadline = platform.now() + self.context.intervals.order_time_max;
         let (node, changed_regions) = (Arc::clone(platform), Arc::clone(changed_regions));
         let order = async move {
             let what = describe(&action);
-            match node.admin(group, action, deadline).await {
+            let outcome = node.admin(group, action, deadline).await;
+            match &outcome {
                 Outcome::Ok(_) => tracing::info!(%group, "{what}: done"),
                 Outcome::DefinitelyNot(refusal) => {
                     tracing::debug!(%group, ?refusal, "{what}: refused");
@@ -285,7 +296,12 @@ impl Reporter {
                     tracing::info!(%group, ?doubt, "{what}: may or may not have happened");
                 }
             }
-            changed_regions.mark_changed(group);
+            // A failure may last, as during a transfer of leadership. An immediate heartbeat would
+            // then repeat its action in a busy loop, so the retry waits for the next one (M18).
+            let would_repeat = origin == Origin::Heartbeat && !matches!(outcome, Outcome::Ok(_));
+            if !would_repeat || planted(Mutant::FailedOpenReported) {
+                changed_regions.mark_changed(group);
+            }
         };
         platform.spawn("order", Box::pin(order));
     }
@@ -306,7 +322,7 @@ impl Reporter {
             epoch: state.region.epoch,
             command: AdminCommand::Open,
         };
-        self.run_admin_action(state.region.id, action);
+        self.run_admin_action(state.region.id, action, Origin::Heartbeat);
     }
 }
 
