@@ -1,10 +1,11 @@
-//! Runs the simulator: `sim --seed N` replays one seed, `sim --seeds A..B` a batch.
+//! Runs the simulator: `sim --seed N` replays one seed, `sim --seeds A..B,C` a batch.
 //!
 //! `sim --seed N --minimize` reduces a failing seed to a minimal setup that still fails.
 //!
 //! The exit code is 0 if every seed passes, every required probe was hit, and the batch did real
 //! work. Otherwise it is 1, and the command that replays the failure is printed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
@@ -17,6 +18,9 @@ use tinykv_sim::{self as sim, Profile, Report, Setup};
 
 use crate::ledger;
 
+/// Number of seeds whose CPU time a batch prints. An outlier can show a busy loop in the product.
+const COSTLIEST_SEEDS: usize = 5;
+
 /// Simulates whole clusters in virtual time, running production code under faults generated from a
 /// seed.
 #[derive(Debug, Parser)]
@@ -24,9 +28,9 @@ pub(crate) struct Args {
     /// Replay one seed
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
-    /// Run the seeds from A (inclusive) to B (exclusive)
-    #[arg(long, value_name = "A..B", value_parser = range)]
-    seeds: Option<Range<u64>>,
+    /// Run the seeds from A (inclusive) to B (exclusive); commas add further ranges or single seeds
+    #[arg(long, value_name = "A..B", value_parser = range, value_delimiter = ',')]
+    seeds: Vec<Range<u64>>,
     /// Amount of work per seed
     #[arg(long, value_enum, default_value_t)]
     profile: Profile,
@@ -57,14 +61,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    let seeds = match (args.seed, &args.seeds) {
-        (Some(seed), _) => seed..seed + 1,
-        (None, Some(seeds)) => seeds.clone(),
-        (None, None) => 0..0,
-    };
     let outcome = match (args.minimize, args.seed) {
         (true, Some(seed)) => minimize(&args.setup(), seed),
-        _ => run(&args, seeds),
+        _ => run(&args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -76,6 +75,16 @@ pub(crate) fn main(args: Args) -> ExitCode {
 }
 
 impl Args {
+    /// Returns the seeds to run, each once even if the ranges overlap.
+    fn seeds(&self) -> impl Iterator<Item = u64> {
+        let batch = self.seeds.iter().enumerate().flat_map(|(index, range)| {
+            let earlier = &self.seeds[..index];
+            let is_new = |seed: &u64| !earlier.iter().any(|it| it.contains(seed));
+            range.clone().filter(is_new)
+        });
+        batch.chain(self.seed)
+    }
+
     fn setup(&self) -> Setup {
         Setup {
             profile: self.profile,
@@ -119,14 +128,19 @@ fn minimize(setup: &Setup, seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
+fn run(args: &Args) -> Result<(), String> {
     let begin = cpu_time();
     let setup = args.setup();
     let mut total = Report::default();
-    for seed in seeds.clone() {
+    let mut costliest = Vec::new();
+    for seed in args.seeds() {
         let replayed = setup.clone();
         sim::on_fatal_violation(move |it| println!("{}", describe_failure(seed, &replayed, it)));
+        let seed_begin = cpu_time();
         let outcome = sim::run_with(seed, &setup, args.trace.is_some());
+        costliest.push((Reverse(cpu_time().saturating_sub(seed_begin)), seed));
+        costliest.sort_unstable();
+        costliest.truncate(COSTLIEST_SEEDS);
         if let (Some(path), Some(trace)) = (&args.trace, &outcome.trace) {
             std::fs::write(path, trace).map_err(|error| format!("{}: {error}", path.display()))?;
         }
@@ -144,15 +158,21 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
             }
         }
         total.add(&outcome.report);
-        if seeds.end - seeds.start > 1 && (seed + 1 - seeds.start).is_multiple_of(100) {
-            println!("{} seeds clean", seed + 1 - seeds.start);
+        if total.seeds.is_multiple_of(100) {
+            println!("{} seeds clean", total.seeds);
             // A failure to flush a progress line does not stop the run.
             let _ = std::io::stdout().flush();
         }
     }
-    print_stats(args, &seeds, &total, cpu_time().saturating_sub(begin));
+    print_stats(args, &total, cpu_time().saturating_sub(begin));
+    if total.seeds > 1 {
+        println!("the costliest seeds:");
+        for (Reverse(cpu), seed) in costliest {
+            println!("  {seed}: {:.1} CPU seconds", cpu.as_secs_f64());
+        }
+    }
     // Coverage requirements apply only to a large enough batch with the full setup.
-    if seeds.end - seeds.start >= sim::BATCH_MIN && setup == Setup::new(setup.profile) {
+    if total.seeds >= sim::BATCH_MIN && setup == Setup::new(setup.profile) {
         sim::check_coverage(&total, setup.profile)?;
     }
     if let Some(path) = &args.ledger {
@@ -161,9 +181,9 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
     Ok(())
 }
 
-fn print_stats(args: &Args, seeds: &Range<u64>, total: &Report, cpu: Duration) {
-    if total.seeds == 1 {
-        println!("seed {}", seeds.start);
+fn print_stats(args: &Args, total: &Report, cpu: Duration) {
+    if let Some(seed) = args.seed {
+        println!("seed {seed}");
     }
     println!("{total}");
     let runs = total.seeds.max(1) as f64 * if args.twice { 2.0 } else { 1.0 };
@@ -186,10 +206,12 @@ fn kind(text: &str) -> Result<&'static str, String> {
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {
-    let wrong = || "give A..B, like 0..1000".to_owned();
-    let (from, to) = text.split_once("..").ok_or_else(wrong)?;
+    let wrong = || "give ranges or seeds, like 0..300,1143".to_owned();
     let parse = |text: &str| text.parse::<u64>().map_err(|_| wrong());
-    let range = parse(from)?..parse(to)?;
+    let range = match text.split_once("..") {
+        Some((from, to)) => parse(from)?..parse(to)?,
+        None => parse(text).map(|seed| seed..seed.saturating_add(1))?,
+    };
     if range.is_empty() {
         Err(wrong())
     } else {
