@@ -4,8 +4,9 @@ use super::faults;
 use super::report::Report;
 use super::setup::Profile;
 
-/// Minimum number of seeds for a batch's coverage to be checked.
-pub const BATCH_MIN: u64 = 100;
+/// Minimum number of seeds for a batch's coverage to be checked. Only one seed in this many has
+/// unequal disks.
+pub const BATCH_MIN: u64 = 300;
 
 /// Minimum number of seeds for a batch to have to cover the rarer paths too.
 const LARGE_BATCH_MIN: u64 = 2_000;
