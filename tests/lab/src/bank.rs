@@ -13,4 +13,4 @@ mod table;
 pub(crate) use child::run as run_child;
 pub(crate) use mutant_run::Detection;
 pub(crate) use search::search;
-pub(crate) use table::{Summary, markdown, parse};
+pub(crate) use table::{Summary, markdown, parse, renew};

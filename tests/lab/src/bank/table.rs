@@ -52,13 +52,12 @@ pub(crate) fn markdown(results: &[(Mutant, Option<Detection>)], seeds_max: u64) 
          | --- | --- | ---: | --- |\n",
     );
     for (mutant, found) in results {
-        let breaks = mutant.breaks();
         let row = match found {
-            Some(found) => format!(
-                "| {mutant:?} | {breaks} | {} | {} |\n",
-                found.seed, found.check
+            Some(found) => detection_row(*mutant, found),
+            None => format!(
+                "| {mutant:?} | {} | none of {seeds_max} | |\n",
+                mutant.breaks()
             ),
-            None => format!("| {mutant:?} | {breaks} | none of {seeds_max} | |\n"),
         };
         text.push_str(&row);
     }
@@ -67,25 +66,75 @@ pub(crate) fn markdown(results: &[(Mutant, Option<Detection>)], seeds_max: u64) 
 
 /// Returns the mutants in a table of [`markdown`], each with the seed that detected it.
 pub(crate) fn parse(text: &str) -> Vec<(Mutant, Option<u64>)> {
-    let row = |line: &str| {
-        let mut cells = line.split('|').map(str::trim);
-        Some((Mutant::named(cells.nth(1)?)?, cells.nth(1)?.parse().ok()))
-    };
-    text.lines().filter_map(row).collect()
+    text.lines().filter_map(parse_row).collect()
+}
+
+/// Returns `page` with the detections of `results` in its table.
+///
+/// An undetected mutant keeps its row, so that it does not become a known survivor unnoticed.
+pub(crate) fn renew(page: &str, results: &[(Mutant, Option<Detection>)]) -> String {
+    let mut lines: Vec<String> = page.lines().map(|line| format!("{line}\n")).collect();
+    for (mutant, found) in results {
+        let Some(found) = found else {
+            continue;
+        };
+        let row = detection_row(*mutant, found);
+        let is_its_row = |line: &String| parse_row(line).is_some_and(|it| it.0 == *mutant);
+        if let Some(index) = lines.iter().position(is_its_row) {
+            lines[index] = row;
+        } else {
+            let last_row = lines.iter().rposition(|line| parse_row(line).is_some());
+            lines.insert(last_row.map_or(lines.len(), |index| index + 1), row);
+        }
+    }
+    lines.concat()
+}
+
+fn detection_row(mutant: Mutant, found: &Detection) -> String {
+    let Detection { seed, check, .. } = found;
+    format!("| {mutant:?} | {} | {seed} | {check} |\n", mutant.breaks())
+}
+
+fn parse_row(line: &str) -> Option<(Mutant, Option<u64>)> {
+    let mut cells = line.split('|').map(str::trim);
+    Some((Mutant::named(cells.nth(1)?)?, cells.nth(1)?.parse().ok()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_table_round_trips() {
-        let found = Detection {
-            seed: 43,
+    fn found(seed: u64) -> Option<Detection> {
+        Some(Detection {
+            seed,
             check: "R5".to_owned(),
             violation: String::new(),
-        };
-        let results = [(Mutant::VotedTwice, Some(found)), (Mutant::StaleRead, None)];
+        })
+    }
+
+    #[test]
+    fn a_renewal_replaces_and_adds_rows_but_records_no_survivor() {
+        let page = |rows: &[_]| format!("Above.\n\n{}\nBelow.\n", markdown(rows, 2_000));
+        let old = page(&[
+            (Mutant::VotedTwice, found(1)),
+            (Mutant::StaleRead, found(2)),
+        ]);
+        let results = [
+            (Mutant::VotedTwice, found(3)),
+            (Mutant::StaleRead, None),
+            (Mutant::BatchTorn, found(4)),
+        ];
+        let expected = page(&[
+            (Mutant::VotedTwice, found(3)),
+            (Mutant::StaleRead, found(2)),
+            (Mutant::BatchTorn, found(4)),
+        ]);
+        assert_eq!(renew(&old, &results), expected);
+    }
+
+    #[test]
+    fn a_table_round_trips() {
+        let results = [(Mutant::VotedTwice, found(43)), (Mutant::StaleRead, None)];
         assert_eq!(
             parse(&markdown(&results, 2_000)),
             [(Mutant::VotedTwice, Some(43)), (Mutant::StaleRead, None)]

@@ -11,7 +11,7 @@ use tinykv_mutants::Mutant;
 use crate::bank::{self, Detection, Summary};
 use crate::ledger;
 
-/// The table of the last results.
+/// The table of the last results. `.ci/run` runs its seeds.
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../mutants/README.md");
 
 /// Injects bugs into the production code, one at a time, to verify that the simulator detects them.
@@ -23,6 +23,9 @@ pub(crate) struct Args {
     /// Leave out the mutants that tests/mutants/README.md lists as undetected
     #[arg(long)]
     skip_survivors: bool,
+    /// Record the seeds that detected mutants in tests/mutants/README.md
+    #[arg(long)]
+    renew: bool,
     /// Maximum number of seeds per mutant, starting from 0
     #[arg(long, default_value_t = 2_000)]
     seeds: u64,
@@ -76,6 +79,9 @@ fn run(args: &Args) -> Result<(), String> {
     let figures = Summary::new(&results, args.seeds);
     print!("{}", bank::markdown(&results, args.seeds));
     println!("\n{} of {} found", figures.found, figures.mutants);
+    if args.renew {
+        renew_table(&results).map_err(|error| format!("{TABLE}: {error}"))?;
+    }
     if let Some(path) = &args.ledger {
         ledger::append(path, "bank", &figures).map_err(|e| format!("{}: {e}", path.display()))?;
     }
@@ -84,6 +90,16 @@ fn run(args: &Args) -> Result<(), String> {
         true => Ok(()),
         false => Err(format!("survived: {survivors:?}")),
     }
+}
+
+fn renew_table(results: &[(Mutant, Option<Detection>)]) -> std::io::Result<()> {
+    let old = std::fs::read_to_string(TABLE)?;
+    let new = bank::renew(&old, results);
+    if new != old {
+        std::fs::write(TABLE, new)?;
+        println!("tests/mutants/README.md has new seeds: commit it, so that the gate runs them");
+    }
+    Ok(())
 }
 
 /// Tests the selected mutants in parallel and returns the results in mutant order.
