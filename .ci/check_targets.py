@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-# .ci/run tests these, except for lab's unit tests, which need its feature `mutants`: .ci/long runs them.
+# .ci/long runs the tests of lab and of the shuttle crates, and .ci/run those of the others.
 TEST_TOOLS = {
     "tinykv-cluster",
     "tinykv-engine-shuttle",

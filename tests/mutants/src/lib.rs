@@ -3,9 +3,9 @@
 //!
 //! Each [`Mutant`] is a bug that has occurred, or easily could, in a system like this one. It adds
 //! a single condition to the production code, `planted(Mutant::…)`, so the mutated code is
-//! otherwise identical to production. The bank plants one mutant and runs the seeds that every
-//! change must pass, with only the checks that are always enabled. It records which seed and which
-//! check detected the bug. An undetected mutant reveals a gap in the simulator.
+//! otherwise identical to production. The bank plants one mutant and runs the first 2,000 seeds,
+//! with only the checks that are always enabled. It records which seed and which check detected the
+//! bug, and every change must pass those seeds. An undetected mutant reveals a gap in the simulator.
 //!
 //! ```text
 //! cargo run --release -p tinykv-lab --features mutants -- bank

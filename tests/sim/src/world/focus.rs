@@ -11,7 +11,8 @@ use super::size::Size;
 /// A focus gets one or two seeds in this many.
 const SEEDS_PER_FOCUS: u64 = 50;
 
-/// The gate runs this many seeds. Fewer of them have units, which take twice as long.
+/// The gate and the bug bank take their seeds from below this one. Fewer of those have units, which
+/// take twice as long.
 const GATE_SEEDS: u64 = 2_000;
 
 /// The race on which a seed concentrates.
