@@ -4,9 +4,12 @@ use super::faults;
 use super::report::Report;
 use super::setup::Profile;
 
-/// Minimum number of seeds for a batch's coverage to be checked. Only one seed in this many has
-/// unequal disks.
-pub const BATCH_MIN: u64 = 300;
+/// Minimum number of seeds for a batch's coverage to be checked.
+pub const BATCH_MIN: u64 = 100;
+
+/// Minimum number of seeds for a batch to have to settle on unequal disks. Only one seed in this
+/// many has them.
+const UNEQUAL_DISKS_BATCH_MIN: u64 = 300;
 
 /// Minimum number of seeds for a batch to have to cover the rarer paths too.
 const LARGE_BATCH_MIN: u64 = 2_000;
@@ -62,7 +65,6 @@ const MUST_HIT: &[&str] = &[
     "timestamps_drawn",
     "timestamp_after_failover",
     "peer_moved",
-    "settled_on_unequal_disks",
     "connection_broke",
     "connection_refused",
     "transfer_done",
@@ -239,9 +241,11 @@ pub fn check_coverage(total: &Report, profile: Profile) -> Result<(), String> {
     let rarely = MUST_HIT_RARELY
         .iter()
         .filter(|_| total.seeds >= LARGE_BATCH_MIN);
+    let unequal_disks =
+        (total.seeds >= UNEQUAL_DISKS_BATCH_MIN).then_some("settled_on_unequal_disks");
     let not_hit = |probe: &&str| !total.probes.contains_key(probe);
     let not_fired = |fault: &&str| !total.faults.contains_key(fault);
-    let probes = MUST_HIT.iter().chain(rarely).copied();
+    let probes = MUST_HIT.iter().chain(rarely).copied().chain(unequal_disks);
     let commands = faults::PLOT_KINDS
         .into_iter()
         .filter(|_| total.seeds >= LARGE_BATCH_MIN);
