@@ -44,9 +44,9 @@ ACYCLIC = [
     Path("store/node/src"),
     Path("store/process/src"),
     Path("placement/src"),
-    Path("client/console/src"),
-    Path("client/transfer/src"),
-    Path("client/cli/src"),
+    Path("client/ctl/console/src"),
+    Path("client/ctl/transfer/src"),
+    Path("client/ctl/cli/src"),
 ]
 
 SOURCES = ["client", "placement", "proto", "store", "tests"]
