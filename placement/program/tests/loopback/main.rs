@@ -20,5 +20,5 @@ mod timestamps;
 mod versions;
 
 // The crate that this file belongs to depends on this one.
-#[path = "../../../../tests/cluster/src/ports.rs"]
+#[path = "../../../../tests/harness/src/ports.rs"]
 pub mod ports;
