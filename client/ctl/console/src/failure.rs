@@ -4,7 +4,6 @@ use std::fmt;
 
 use tinykv_client::placement::CallError;
 use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
-use tinykv_redis::units::SendError;
 
 /// The remedies if no placement member answers.
 pub const ADDRESS_ADVICE: &str = "start a cluster with `tinykv-ctl playground`, start placement again, or give the address of a member with -u";
@@ -111,12 +110,6 @@ impl From<RangeError> for Failure {
     fn from(error: RangeError) -> Failure {
         let call = &error.error;
         Failure::from_call_error(call.is_unreachable() || call.is_undetermined(), &error)
-    }
-}
-
-impl From<SendError> for Failure {
-    fn from(error: SendError) -> Failure {
-        Failure::from_call_error(!matches!(error, SendError::Refused(_)), &error)
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_client::RawClient;
+use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_records::UtcTime;
 use tinykv_records::text::escaped;
@@ -45,4 +46,12 @@ pub(super) fn build_unit(key: &Bytes, request: Request) -> Unit {
 pub(super) fn extract_answer(key: &[u8], result: &UnitResult) -> Result<Answer, SendError> {
     Answer::from_result(result)
         .map_err(|reason| SendError::Refused(format!("`{}`: {reason}", escaped(key))))
+}
+
+/// Converts the error of a call into the command's failure.
+pub(super) fn send_failure(error: SendError) -> Failure {
+    match error {
+        SendError::Undetermined(text) | SendError::Unavailable(text) => Failure::Unreachable(text),
+        SendError::Refused(text) => Failure::Refused(text),
+    }
 }

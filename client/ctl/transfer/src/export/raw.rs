@@ -15,7 +15,7 @@ use tinykv_types::portable::{Answer, Chunk, Request};
 use tinykv_types::unit::{Ending, Unit, UnitResult};
 
 use super::CopyError;
-use crate::collections::{Client, build_unit, extract_answer};
+use crate::collections::{Client, build_unit, extract_answer, send_failure};
 
 /// Maximum number of keys in one call.
 const CALL_KEYS_MAX: usize = 128;
@@ -156,7 +156,8 @@ impl Exporter<'_> {
     /// Writes a key, beginning with the result of its first dump. Further dumps watch the key.
     async fn write_dump(&mut self, key: &Bytes, mut result: UnitResult) -> Result<(), CopyError> {
         while result.ending != Ending::WatchFailed {
-            let next = match extract_answer(key, &result).map_err(CopyError::read)? {
+            let answer = extract_answer(key, &result).map_err(send_failure);
+            let next = match answer.map_err(CopyError::Read)? {
                 Answer::Chunk(chunk) if chunk.is_last => {
                     return self.destination.add_chunk(key, chunk);
                 }
@@ -183,7 +184,8 @@ impl Exporter<'_> {
     }
 
     async fn run(&self, units: Vec<Unit>) -> Result<Vec<UnitResult>, CopyError> {
-        self.client.run(units).await.map_err(CopyError::read)
+        let results = self.client.run(units).await.map_err(send_failure);
+        results.map_err(CopyError::Read)
     }
 }
 

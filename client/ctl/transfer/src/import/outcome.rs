@@ -9,6 +9,7 @@ use tinykv_records::Record;
 use tinykv_redis::units::SendError;
 
 use super::read::Batch;
+use crate::collections::send_failure;
 
 /// The keys of a batch that are not known to be written. All other keys were written.
 #[derive(Debug, Default)]
@@ -63,7 +64,7 @@ impl BatchOutcome {
         if is_undetermined {
             self.undetermined_error = Some(error.to_string());
         } else {
-            self.refused = Some(error.into());
+            self.refused = Some(send_failure(error));
         }
     }
 

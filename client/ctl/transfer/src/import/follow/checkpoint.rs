@@ -20,7 +20,7 @@ use tinykv_types::commands::replay::{Replay, STALE_KEYS, STATE_PREFIX, SourceKey
 use tinykv_types::unit::{Ending, Unit, UnitResult};
 
 use super::{START_OVER, plan};
-use crate::collections::Client;
+use crate::collections::{Client, send_failure};
 use crate::redis::connection::{Reply, unexpected_reply};
 
 const POSITION: &str = "{tinykv-import}:position";
@@ -186,7 +186,7 @@ impl Checkpoint {
                 (Err(SendError::Refused(_)), [(Step::Apply(database, words), _)]) => {
                     steps[0].0 = Step::MarkStale(plan::keys(*database, words))
                 }
-                (Err(error), _) => return Err(error.into()),
+                (Err(error), _) => return Err(send_failure(error)),
             }
         }
     }
@@ -261,7 +261,7 @@ impl Checkpoint {
     }
 
     async fn run(&mut self, commands: Vec<Vec<Bytes>>) -> Result<Vec<Reply>, Failure> {
-        let result = self.send(commands).await?;
+        let result = self.send(commands).await.map_err(send_failure)?;
         self.accept(result)
     }
 
