@@ -2,7 +2,7 @@
 //!
 //! Data moves only between the stores and the [`Location`]. A coordinator only assigns the next range
 //! or file to each leader. For a [`Job`] the coordinator is a store, and for a [`Restore`] it is
-//! `tinykv-ctl`. The store side is in `store/server/src/service/backup`.
+//! `tinykv-ctl`. The store side is in `store/server/src/backup`.
 //!
 //! # Format
 //!
