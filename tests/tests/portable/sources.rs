@@ -187,7 +187,7 @@ fn a_move_outlasts_timeouts_long_scripts_and_full_memory() {
 }
 
 #[test]
-fn a_check_names_the_settings_that_stop_a_move() {
+fn import_check_names_unsupported_redis_settings() {
     let (cluster, _) = start(1);
     let Some((_redis, mut redis, address)) = source_with("redis-server", &cluster, "") else {
         return;

@@ -116,7 +116,7 @@ fn a_member_in_its_founding_delay_prevents_a_founding_but_no_join() {
 }
 
 #[test]
-fn a_greeting_by_name_turns_a_lone_founder_into_a_joiner() {
+fn a_member_greeted_by_its_name_waits_to_join() {
     let greeting = |name: &str| GreetRequest {
         to_name: name.to_owned(),
         from_url: url('d'),

@@ -120,7 +120,7 @@ impl MemoryPool {
             .expect("only abandoned waiters are dropped")
     }
 
-    /// Lowers the limits for all reservations together and for one that is alone. `None` restores them.
+    /// Lowers the total limit, and that of a sole reservation. `None` restores them.
     pub(super) fn restrict(&self, limits: Option<(usize, usize)>) {
         let limits = limits.unwrap_or((self.capacity, usize::MAX));
         self.update(|state| (state.limit, state.room) = limits);

@@ -82,7 +82,7 @@ pub(crate) struct TableWriter {
     data: BlockBuilder,
     /// The size of the values to which earlier blocks refer.
     referenced_before: u64,
-    /// The block of another table that `data` may turn out to equal.
+    /// The input block, whose compressed form is reused if the output equals it.
     expected: Option<Arc<Block>>,
     index: BlockBuilder,
     top: BlockBuilder,
