@@ -20,14 +20,22 @@ impl Raft {
     /// Returns whether there is any work.
     pub fn fill_ready(&mut self, ready: &mut Ready, now: Duration) -> bool {
         self.advance_clock(now);
+
+        // Build the leader's messages once per drain, so that all proposals since the last one share a
+        // round. The entry that leaves a joint configuration is proposed first, to join that round.
         if matches!(self.role_state, RoleState::Leader(_)) {
             self.leave_joint_when_due();
             self.replicate();
         }
+
+        // Release reads after replicating, because a sole voter confirms its round there.
         if let RoleState::Leader(lead) = &mut self.role_state {
             let reads = lead.release_reads(self.log.commit());
             self.outbox.reads.extend(reads);
         }
+
+        // Collect the output. Committed entries precede the fetches, because those that are not in
+        // memory add a fetch.
         ready.committed.clear();
         self.drain_committed(&mut ready.committed);
         ready.fetch = mem::take(&mut self.outbox.fetch);
@@ -36,13 +44,20 @@ impl Raft {
         ready.failed_reads = mem::take(&mut self.outbox.failed_reads);
         ready.leadership = self.drain_leadership();
         ready.withdraw = self.outbox.withdraw.take();
+
+        // Writes precede messages, because `must_sync` decides whether an acknowledgement or a vote has
+        // to wait for this Ready's write (R5, R6).
         self.drain_writes(ready);
         self.drain_messages(ready);
         self.log
             .evict(self.persistence.durable(), self.config.memory_bytes_max);
+
         if ready.is_empty() {
             return false;
         }
+
+        // Register the write, so that the next drain does not repeat it. This peer counts its own vote
+        // and entries only once `on_persisted` reports this number.
         ready.number = self.persistence.next_number();
         if ready.must_sync {
             let hard_state = ready

@@ -232,8 +232,12 @@ impl Raft {
     /// Returns the reason to refuse the vote, if any. For a real vote that no vote hold forbids,
     /// also advances to the candidate's term.
     fn vote_refusal(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
+        // A transfer token may end the bond, which would otherwise count as a vote hold below.
         self.release_bond(request.token);
         self.on_campaign_while_bound(from);
+
+        // Check the promises before the term. A lease may rest on them (C2), and a candidate that they
+        // exclude must not raise this peer's term, which would depose a healthy leader (R11).
         if let Some(bound) = self.vote_hold_remaining(request.token, request.first) {
             return Some(Refusal::Promised(bound));
         }
@@ -244,16 +248,24 @@ impl Raft {
         if request.token.is_none() && (is_challenged || self.supporters().is_some()) {
             return Some(Refusal::Promised(self.round_hold));
         }
+
+        // Compare the logs, by last term and then by length. A committed entry is on some peer of every
+        // quorum, and that peer refuses a candidate without it (R3).
         let is_behind = request.last < self.log.last() && !planted(Mutant::VoteForShorterLog);
         match request.kind {
+            // A pre-vote binds nothing, so it changes neither the term nor the vote.
             VoteKind::PreVote => {
                 (request.campaign <= self.term || is_behind).then_some(Refusal::Behind)
             }
             VoteKind::Vote if request.campaign < self.term => Some(Refusal::Behind),
             VoteKind::Vote => {
+                // Enter the term before reading the vote, because that clears the vote of the old term.
                 if request.campaign > self.term {
                     self.enter_term(request.campaign);
                 }
+
+                // Grant one vote per term (R5), and none once the term has a leader. A repeated request
+                // is granted again, because the first reply may have been lost.
                 let is_free = match self.vote {
                     None => self.leader.is_none(),
                     Some(vote) => vote == from || planted(Mutant::VotedTwice),

@@ -99,6 +99,9 @@ impl Raft {
         } = append;
         let own_commit = self.log.commit();
         let upto = LogIndex(previous.index.0 + entries.len() as u64);
+
+        // Committed entries match the leader's (R3), so an append that ends among them is accepted at
+        // once. Its `previous` may be compacted, and would then fail the check below.
         if upto <= own_commit {
             let durable = own_commit.min(self.persistence.durable());
             return (
@@ -109,11 +112,16 @@ impl Raft {
                 SendTiming::No,
             );
         }
+
+        // Find the point at which the logs agree, before changing anything. That is the commit index if
+        // the append starts below it. Otherwise `previous` must match, which proves that all earlier
+        // entries do (R2).
         if previous.index < own_commit {
             entries.retain(|entry| entry.id.index > own_commit);
         } else if self.log.term(previous.index) != Some(previous.term)
             && !(planted(Mutant::PreviousUnchecked) && self.log.last().index >= previous.index)
         {
+            // The hint lets the leader skip whole terms, instead of one entry per round trip.
             let hint = self.log.last_of_term(previous.index, previous.term);
             return (
                 AppendOutcome::Rejected {
@@ -123,6 +131,9 @@ impl Raft {
                 SendTiming::No,
             );
         }
+
+        // Append. Only a conflicting entry truncates the log, so a delayed append cannot remove later
+        // entries that this peer has acknowledged.
         let is_heartbeat = entries.is_empty();
         for entry in entries.drain(..) {
             self.append_entry(entry);
@@ -130,7 +141,14 @@ impl Raft {
         if !is_heartbeat {
             self.outbox.spare_entries = entries;
         }
+
+        // Commit no further than `upto`. Local entries after it are unchecked, and may be those of a
+        // deposed leader.
         self.log.raise_commit(commit.min(upto));
+
+        // The leader counts `durable` towards a commit (R6). A heartbeat's reply reports only what is
+        // durable already, so that a slow disk delays no read or lease. The reply to entries reports
+        // them all, and therefore waits for their write.
         if is_heartbeat {
             let durable = upto.min(self.persistence.durable());
             (

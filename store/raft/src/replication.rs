@@ -28,12 +28,18 @@ impl Raft {
         let Some(progress) = lead.progress.get_mut(&from) else {
             return Ok(());
         };
+
+        // A later term deposes this leader. A reply from an earlier term describes that term's log and
+        // rounds, so it proves nothing now.
         if term != self.term {
             if term > self.term {
                 self.enter_term(term);
             }
             return Ok(());
         }
+
+        // Validate the reply before recording any of it, because an error must leave the state
+        // unchanged.
         if reply.seq > lead.seq {
             return Err(StepError::NeverSent {
                 from,
@@ -48,11 +54,18 @@ impl Raft {
                 what: "entries past the end of the log",
             });
         }
+
+        // Record the contact and the echo, whatever the outcome: a peer that rejects entries still
+        // follows this leader. Replies may be reordered, so only one for the newest echoed round sets
+        // the bond. A transfer token may have released the bonds of rounds up to `lease_floor`.
         progress.active = true;
         if reply.seq >= progress.echoed && reply.seq > lease_floor {
             progress.support = reply.support.filter(|epoch| Some(*epoch) == support);
         }
         progress.echoed = progress.echoed.max(reply.seq);
+
+        // Update the peer's position. Stale rejections and stale requests for a snapshot are ignored,
+        // because they would restart replication that has already moved on.
         match reply.outcome {
             AppendOutcome::Accepted { matched, durable } => {
                 // A heartbeat without a position, or one from before a compaction, proves only a lower bound.
@@ -65,6 +78,8 @@ impl Raft {
             AppendOutcome::Rejected { previous, hint }
                 if progress.is_current_rejection(previous) =>
             {
+                // Resume after the last entry that can still match the hint. The index is capped below
+                // `previous`, so that the rejected probe is not repeated.
                 let hint_index = hint.index.min(previous.previous());
                 let agreed = self.log.last_of_term(hint_index, hint.term);
                 progress.probe(agreed.index.next());
@@ -85,6 +100,9 @@ impl Raft {
             | AppendOutcome::Busy
             | AppendOutcome::StaleTerm => {}
         }
+
+        // Recount the quorums last: the new position may commit entries, and the echo may confirm a
+        // round, on which reads and the lease depend.
         self.advance_commit();
         self.advance_confirmed();
         Ok(())
