@@ -167,14 +167,20 @@ impl<S: StateMachine> Replica<S> {
         source: Box<RegionState>,
         run: &mut Run<'_, S::Reply>,
     ) -> Result<Progress<S::Reply>, ReadError> {
+        // A valid commit is applied in two calls. This is the second: the local source has stopped. The
+        // first call's checks still hold, because no entry was applied in between.
         let ready = |it: &mut PendingMerge| it.entry == entry && it.is_ready;
         if let Some(absorbing) = self.merging.pending_merge.take_if(ready) {
             let answer = self.absorb(absorbing, run)?;
             return Ok(Progress::Done(Ok(Some(answer))));
         }
+
+        // First call: decide the merge from the entry and the target's state alone. The local source
+        // may lag, so consulting it would let replicas decide differently (R4).
         if let Err(refusal) = self.check_commit(epoch, &source) {
             return Ok(Progress::Done(Err(refusal)));
         }
+
         let absorbing = PendingMerge {
             entry,
             peer: source
@@ -190,6 +196,10 @@ impl<S: StateMachine> Replica<S> {
             let answer = self.absorb(absorbing, run)?;
             return Ok(Progress::Done(Ok(Some(answer))));
         }
+
+        // Park until the local source has applied its log up to the freeze. Absorbing it earlier would
+        // lose its remaining writes on this store (M5). A held snapshot is discarded first, because it
+        // stops the source at its current position.
         self.discard_pending_snapshot(run);
         self.request_source_stop(&absorbing, run);
         self.merging.pending_merge = Some(absorbing);
@@ -221,12 +231,18 @@ impl<S: StateMachine> Replica<S> {
         let PendingMerge { entry, source, .. } = absorbing;
         let state = self.state.clone();
         let state = state.ok_or_else(|| ReadError("a merge before the first state".to_owned()))?;
+
+        // No data moves: both regions are in one engine, so the target only extends its range. The
+        // source's state comes from the entry, and is therefore the same on every replica.
         let merged = merge::merged_state::<S>(&state, &source);
         let from = source.region.id;
+
         // Write this in the batch of the target's new state, so that a restart finds both or
         // neither.
         let remains = merge::final_source_state(&source).encode();
         run.effects.apply.put(S::state_key(from), remains);
+
+        // The state machine's own records of the merge join that batch too.
         let reshape = Reshape {
             entry,
             before: &[&state, &source],
@@ -235,9 +251,14 @@ impl<S: StateMachine> Replica<S> {
         for (key, value) in S::on_reshape(&reshape, &merged.region) {
             run.effects.apply.put(key, value);
         }
+
+        // Reload the state machine after the state has changed, because it reads the merged one.
         self.change_state(merged, run);
         self.restore(run);
-        // Until the merge is flushed, replaying it needs the source's log.
+
+        // Until the merge is flushed, replaying it needs the logs of both regions. The floor keeps the
+        // target's log from a snapshot or a removal. The source is destroyed only after the flush, which
+        // is requested now to shorten that wait.
         self.raise_split_floor(entry.index);
         self.merging.absorbed.push((entry.index, from));
         run.effects.flush = true;

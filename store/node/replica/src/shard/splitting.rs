@@ -76,8 +76,14 @@ impl<S: StateMachine> Shard<S> {
         let Some((point, children)) = parent.split_prepared() else {
             return false;
         };
+
+        // Raise the floor before creating any child. The children get their data only when the parent
+        // applies this entry, which a snapshot or a removal would skip.
         parent.raise_split_floor(point.index);
         let beside_leader = parent.is_leader();
+
+        // Log the birth records. The loop visits every child, so that one sync covers them all. Nothing
+        // may reveal a child before its record is durable, so a later run continues from here.
         let mut all_born = true;
         for state in &children {
             all_born &= self.ensure_child_created(point, state, run);
@@ -85,9 +91,16 @@ impl<S: StateMachine> Shard<S> {
         if !all_born {
             return false;
         }
+
+        // Activate the children while the parent is still paused. Their first pairs come from its state
+        // before the split, and they must be announced before it shrinks, so that no key lacks a
+        // region.
         for state in &children {
             self.initialize_child(point, state, beside_leader, run);
         }
+
+        // Unblock the parent. The caller resumes its apply in this run, so one batch holds the states
+        // of all parts, and a crash keeps all or none of them (M4).
         if let Some(parent) = self.replicas.at(handle) {
             parent.proceed_with_split();
         }
