@@ -36,12 +36,17 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn apply_committed(&mut self, run: &mut Run<'_, S::Reply>) {
         let before = self.applied;
         let mut damage = None;
+
+        // An entry that waits blocks all later ones, because they may depend on it. So does a checksum:
+        // it is computed after the batch is written, and must see no later entry.
         while self.lifecycle.may_apply()
             && !self.awaits_children()
             && !self.awaits_source()
             && !self.is_being_checked
             && self.parked.as_ref().is_none_or(|parked| !parked.is_waiting)
         {
+            // The entry stays in the queue until it is done. A parked one is applied again from the
+            // start.
             let Some(entry) = self.committed.front().cloned() else {
                 break;
             };
@@ -55,6 +60,8 @@ impl<S: StateMachine> Replica<S> {
             );
             match self.apply_entry(&entry, run) {
                 Ok(Progress::Done(outcome)) => {
+                    // A rejected entry counts as applied too. The reply is only queued here, and leaves
+                    // after the batch is written.
                     self.committed.pop_front();
                     self.committed_bytes -= entry.size();
                     self.parked = None;
@@ -69,10 +76,16 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
         }
+
+        // Add the applied index to the batch that holds the entries' writes. A crash then keeps both or
+        // neither, so the replay neither skips an entry nor repeats one.
         if self.applied != before {
             self.write_applied(run);
             self.raft.on_applied(self.applied.index);
         }
+
+        // Handle damage last. The entries before the failed one have their writes in the batch, and
+        // need their applied index all the same.
         if let Some(error) = damage {
             self.on_damage(error, run);
         }
@@ -211,6 +224,10 @@ impl<S: StateMachine> Replica<S> {
         let Some(state) = self.state.clone() else {
             return Err(ReadError("a command before the first state".to_owned()));
         };
+
+        // Check the command again, because a split or a merge may have been applied since it was
+        // proposed (K6). The checks use only replicated state, so all replicas reject the same
+        // commands. Only the epoch's version counts, since a membership change moves no keys.
         let is_blind = planted(Mutant::EpochIgnoredAtApply);
         if let Err(refusal) = self.check_version(Some(epoch))
             && !is_blind
@@ -229,6 +246,9 @@ impl<S: StateMachine> Replica<S> {
         {
             return Ok(Progress::Done(Err(refusal)));
         }
+
+        // Execute the command with its writes staged outside the batch. The engine lacks this run's
+        // writes, so reads find those of earlier entries through the overlay.
         let nothing = std::collections::BTreeMap::new();
         let mut context = ApplyContext {
             reader: run.reader,
@@ -248,6 +268,9 @@ impl<S: StateMachine> Replica<S> {
             .machine
             .apply(&self.region, entry, command, &mut context);
         let staged = context.staged;
+
+        // Keep all of the staged writes or none. A shard must not wait for the disk, so a command that
+        // misses the cache is parked, and runs again once its keys are fetched.
         match result {
             Ok(reply) => {
                 self.commit_staged(entry, staged, &state, run);

@@ -21,12 +21,19 @@ impl<S: StateMachine> Replica<S> {
         if !self.lifecycle.participates_in_raft() {
             return;
         }
+
+        // Give the core its remaining input before draining it, so that the resulting messages leave in
+        // this run. A listed commit may have overtaken its entry, and a parked entry may be able to
+        // continue.
         if let Some(commit) = self.early_commit.take() {
             self.on_commit_listed(commit);
         }
         self.request_read_index(run);
         self.apply_committed(run);
         self.poll_voter_check(run);
+
+        // Alternate between draining and applying until the core has no output. Applying can produce
+        // more: it changes the membership, allows the next fetch, or lets a transfer start.
         let mut has_appended = false;
         let mut ready = std::mem::take(&mut run.ready);
         while !matches!(self.lifecycle, LifecycleState::Removing(_)) {
@@ -43,11 +50,20 @@ impl<S: StateMachine> Replica<S> {
         }
         run.ready = ready;
         self.time_writes(has_appended, run);
+
+        // An accepted snapshot was taken by the drain, so an offer that remains was rejected.
         self.discard_offer(run);
+
+        // Act on the applied state only now. A read may wait for an entry that the loop has applied,
+        // and must be refused if that entry was a split or a freeze. A snapshot is taken after the
+        // batch is written, so it must name the index that the loop has reached.
         self.drive_merge(run);
         self.notify_removed_peers(run);
         self.release_reads(run);
         self.send_snapshots(run);
+
+        // Publish the lease after everything that can end or restore it. That includes the end of a
+        // transfer, during which there is none (R12).
         self.poll_transfer(run);
         self.publish_lease(run);
         self.reset_timers_if_woken(run);
