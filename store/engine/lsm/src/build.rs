@@ -139,12 +139,17 @@ impl Builder<'_> {
             None => merge.first()?,
             Some(start) => merge.seek(&key::encode_seek(start, key::SEQUENCE_MAX))?,
         }
+
         while merge.valid() {
             let internal = merge.key();
             let user = key::user_key(internal);
             if self.output.end.is_some_and(|end| end <= user) {
                 break;
             }
+
+            // The merge yields a key's newest version first, and only that one counts. The key is
+            // recorded before that version is judged, so that dropping it cannot expose an older one
+            // (L2).
             if last_user.as_deref() == Some(user) {
                 merge.step()?;
                 continue;
@@ -152,11 +157,18 @@ impl Builder<'_> {
             let last_user = last_user.get_or_insert_default();
             last_user.clear();
             last_user.extend_from_slice(user);
+
+            // Announce an input block before its first entry is added. If the block passes through
+            // unchanged, the writer copies its compressed form.
             if let Some((_, writer)) = &mut self.open
                 && let Some(block) = merge.level().and_then(LevelIter::entered_block)
             {
                 writer.expect_block(block)?;
             }
+
+            // An entry under a newer range tombstone or a newer table's version can always be dropped.
+            // Deletes and filtered entries may still hide older versions, so `add_if_needed` decides
+            // those.
             if !self.is_hidden(internal, others) {
                 match merge.referring_table() {
                     Some(table) => self.add_reference(internal, &merge.value(), table, others)?,
@@ -165,6 +177,10 @@ impl Builder<'_> {
             }
             merge.step()?;
         }
+
+        // Each finished table has taken the range tombstones up to the next table's first key. The last
+        // one takes the rest. It is written even without entries, because those tombstones may still
+        // hide keys in other tables.
         let rest = self
             .output
             .kept

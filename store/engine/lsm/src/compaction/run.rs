@@ -181,17 +181,23 @@ impl Compaction {
 
     fn plan(&self, inner: &Arc<Inner>) -> Result<Plan, LsmError> {
         let choice = &self.task;
-        let mut parts = Vec::new();
+
+        // Collect the range tombstones and the abandoned gaps of all inputs first. They decide which
+        // tables have to be read.
+        let mut fragments = Vec::new();
         let mut gaps = SkippedGaps::default();
         for (_, file) in &choice.inputs {
             if let Some(abandoned) = file.damage.abandoned_gaps() {
                 gaps.add(file, abandoned.iter());
             }
             if file.meta().range_tombstones > 0 && !gaps.has_table(file) {
-                parts.push(file.table()?.tombstones().clone());
+                fragments.push(file.table()?.tombstones().clone());
             }
         }
-        let tombstones = Fragments::merge(parts.iter().map(Arc::as_ref), u64::MAX);
+        let tombstones = Fragments::merge(fragments.iter().map(Arc::as_ref), u64::MAX);
+
+        // All tombstones are applied to the inputs. One must also be written out if a table outside the
+        // compaction may hold older keys in its range, which would otherwise reappear (L2).
         let mut kept = tombstones.clone();
         kept.retain(|f| {
             let range = KeyRange::half_open(f.start.clone(), f.end.clone());
@@ -199,11 +205,16 @@ impl Compaction {
             !self.older_versions_are_below()
                 || below.any(|level| self.version.overlaps(level, &range))
         });
+
+        // Classify the inputs. A table that is wholly deleted or abandoned is removed unread. A lower
+        // table without newer keys in its range stays in place, unless there are gaps: a damaged table
+        // must be rewritten, and the test for newer keys could read a gap.
         let is_read = |file: &TableFile| {
             let meta = file.meta();
             !tombstones.covers_all(&meta.range, meta.largest_sequence) && !gaps.has_table(file)
         };
-        let (mut inputs, mut spared) = (Tables::new(), Vec::new());
+        let mut inputs = Tables::new();
+        let mut spared = Vec::new();
         for (level, file) in choice.inputs.iter().filter(|(_, file)| is_read(file)) {
             if *level > choice.from && gaps.is_empty() && self.may_skip_table(inner, file)? {
                 spared.push(file.clone())
@@ -211,6 +222,8 @@ impl Compaction {
                 inputs.push((*level, file.clone()))
             }
         }
+
+        // Divide the work into parts of about equal size, counting only the tables that are read.
         let bytes: u64 = inputs.iter().map(|(_, file)| file.meta().size).sum();
         let options = &inner.options;
         let parts = bytes / options.table_bytes_max.saturating_mul(PART_TABLES_MIN);
@@ -226,6 +239,9 @@ impl Compaction {
             }
         }
         let mut cuts = extent::split_keys(stretches, parts);
+
+        // Each spared table starts a part. An output table could otherwise span it, and the tables of a
+        // level must not overlap (L6).
         cuts.extend(spared.iter().map(|file| file.meta().range.start.clone()));
         cuts.sort();
         cuts.dedup();

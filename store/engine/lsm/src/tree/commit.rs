@@ -31,6 +31,10 @@ impl Inner {
         // MANIFEST, and versions are installed in the order of their edits.
         let mut manifest = self.manifest.lock();
         self.check_not_failed()?;
+
+        // Make the edit durable before readers can see it, so that an error leaves the old version in
+        // force. The dropped tables are looked up first, because the append removes them from the
+        // MANIFEST's state.
         edit.next_file = self.next_file.load(Ordering::Relaxed);
         let gone = self.tables_dropped_by(&edit, manifest.state());
         let appended = manifest
@@ -38,6 +42,7 @@ impl Inner {
             .and_then(|()| self.roll_if_large(&mut manifest))
             .and_then(|()| manifest.append(&edit));
         self.record_if_fatal(appended)?;
+
         // Publish the indexes before removing the memtables, because callers waiting for a flush
         // treat the removal as its completion.
         let mut indexes = self.flushed.lock();
@@ -45,6 +50,9 @@ impl Inner {
             indexes.apply(origin, change);
         }
         drop(indexes);
+
+        // Build the next version. The dropped tables may be marked only now that no recovery needs
+        // them. Their files stay until the last version that refers to them is dropped (L9).
         let removed: BTreeSet<u64> = edit.removed.iter().copied().collect();
         let version = Arc::new(self.state().version.apply(&removed, &added));
         let new = added
@@ -56,6 +64,10 @@ impl Inner {
             file.mark_obsolete();
             self.survey.ledger.record(&file);
         }
+
+        // Replace the flushed memtables by their tables in one step, so that a reader finds every key
+        // in one or the other. The state is read again under the lock, because a memtable may have been
+        // sealed during the I/O.
         {
             let _structure = self.super_version_lock.lock();
             let old = self.state();
@@ -69,9 +81,12 @@ impl Inner {
                 sweeps: Arc::clone(&old.sweeps),
             }));
         }
+
         if let Some(floor) = floor {
             self.visible.fetch_max(floor, Ordering::AcqRel);
         }
+
+        // Wake the waiters last, so that they find the new state.
         self.update_stall_timer();
         self.context.changes.note();
         Ok(())
