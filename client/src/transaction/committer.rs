@@ -99,25 +99,35 @@ impl Committer {
     /// Prewrites the unlocked keys, and keeps the rejected ones for a retry.
     async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
         let unlocked = std::mem::take(&mut self.unlocked);
+
+        // A one-phase or asynchronous prewrite can itself commit the transaction. Record that before
+        // sending it, so that a lost response leads to a status check and is not reported as a
+        // rollback.
         let may_commit = self.leader_commit_ts.is_some() || self.fits_one_phase(&unlocked);
         if may_commit && !planted(Mutant::LostPrewriteCalledRolledBack) {
             commit.on_tried_at_once();
         }
+
         let certain = self.held.keys.len();
         // Until the responses arrive, any of these keys may be locked, even if the commit is
         // cancelled.
         self.held
             .keys
             .extend(unlocked.iter().map(|it| it.key.clone()));
-        let (driver, this) = (&self.held.holder.cluster.driver, &*self);
+        let driver = &self.held.holder.cluster.driver;
+        let this = &*self;
         let request = |mutations: &[Mutation]| this.prewrite(mutations);
         let answers = driver
             .call_all(ReadFrom::Leader, &unlocked, self.deadline, request)
             .await?;
+
+        // Every request has a response, and has locked all its keys or none. Replace the assumption
+        // above by those results.
         self.held.keys.truncate(certain);
         let mut refusals = Vec::new();
         for (mutations, answer) in answers {
             if answer.one_pc_commit_ts != 0 {
+                // A one-phase commit leaves no lock to resolve.
                 self.held.keys.clear();
                 commit.on_committed(Timestamp(answer.one_pc_commit_ts));
                 return Ok(());
@@ -126,6 +136,9 @@ impl Committer {
                 self.held
                     .keys
                     .extend(mutations.iter().map(|it| it.key.clone()));
+                // An asynchronous commit takes the latest of its leaders' timestamps, because each
+                // covers only that leader's readers (T4). If one leader chose none, the whole
+                // transaction takes two phases.
                 let chosen = self.leader_commit_ts.filter(|_| answer.min_commit_ts != 0);
                 let latest = |at: Timestamp| {
                     if planted(Mutant::AsyncCommitTooEarly) {
@@ -140,6 +153,9 @@ impl Committer {
                 self.unlocked.extend_from_slice(mutations);
             }
         }
+
+        // An asynchronous commit is decided once all keys are locked. Otherwise the commit handles the
+        // refusals, or goes on to allocate its timestamp.
         match self.leader_commit_ts.filter(|_| refusals.is_empty()) {
             Some(at) => commit.on_committed(at),
             None => commit.on_locked(refusals),

@@ -12,6 +12,7 @@ use crate::write::Writes;
 
 pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Vec<Refusal>> {
     // If the transaction is already committed, this is a late duplicate and has nothing left to do.
+    // This test comes first, because the checks below would take its own commit for a conflict.
     let committed = slots.iter().find_map(|slot| match slot.outcome() {
         Some(KeyOutcome::Committed(commit)) => Some(commit),
         _ => None,
@@ -19,9 +20,13 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     if let Some(commit) = committed {
         return Ok(Decision::new(Answer::Committed(commit), Writes::default()));
     }
+
+    // Check every key before writing any, so that the request locks all its keys or none.
     let pairs = || prewrite.mutations.iter().zip(slots);
     combine_outcomes(pairs().map(|(mutation, slot)| check(prewrite, mutation, slot)))?;
 
+    // Settle the commit timestamp for the keys that no earlier copy of the request has locked. If the
+    // leader chose none, or it exceeds the client's limit, the transaction takes two phases.
     let todo = || pairs().filter(|(_, slot)| slot.prewrite_lock().is_none());
     // Keep the promise made to readers that this transaction commits after their read timestamps.
     let reserved = todo().filter_map(|(_, slot)| slot.pessimistic_lock());
@@ -31,12 +36,15 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     let is_timed = prewrite.chosen != Timestamp::ZERO
         && (prewrite.max_commit == Timestamp::ZERO || chosen <= prewrite.max_commit);
     if is_timed {
-        // This can happen only for a blind write.
+        // A key's commits must stay in timestamp order (X2). Only a blind write can be overtaken here.
         let overtaken = todo().find(|(_, slot)| chosen <= slot.newest.last_commit());
         if let Some((_, slot)) = overtaken {
             return Err(single_refusal(conflict(slot, ConflictReason::Lazy)));
         }
     }
+
+    // Commit in one phase, without locks. That is ruled out once an earlier copy has locked a key,
+    // because other clients may be resolving that lock.
     let mut writes = Writes::default();
     if is_timed && prewrite.is_one_phase && todo().count() == slots.len() {
         for (mutation, slot) in todo() {
@@ -45,8 +53,9 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         }
         return Ok(Decision::new(Answer::Committed(chosen), writes));
     }
-    // Locks written by an earlier copy of the request stay unchanged, because other clients may
-    // have derived the commit timestamp from them.
+
+    // Otherwise lock the keys. Locks written by an earlier copy of the request stay unchanged, because
+    // other clients may have derived the commit timestamp from them.
     let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewrite_lock).collect();
     let can_be_async = prewrite.is_async && earlier.iter().all(|lock| lock.is_async);
     let is_async = can_be_async && (is_timed || todo().next().is_none());
@@ -76,6 +85,9 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         };
         writes.lock(slot, &lock);
     }
+
+    // Report the highest minimum of all these locks, old and new. The client and a resolver that reads
+    // the locks then derive the same commit timestamp (X3). Zero asks for a second phase.
     let min_commits = earlier.iter().map(|lock| lock.min_commit);
     let new = todo().next().map(|_| own);
     let min_commit = if is_async {

@@ -66,10 +66,16 @@ fn check_locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
         let status = Status::Open { lock, is_pushed };
         Decision::new(Answer::Status(status), writes)
     };
-    // An asynchronous commit may already be committed without any record of that on this key.
+
+    // An asynchronous commit may already be committed without any record of that on this key. Only all
+    // its locks together decide it, so this test must precede the expiry (X3).
     if lock.is_async && !check.is_forced_sync {
         return open(lock.clone(), false, Writes::default());
     }
+
+    // End an expired transaction. This is the primary key, so its rollback record decides all keys, and
+    // makes a late prewrite or commit fail. If the caller has met only a pessimistic lock and the
+    // primary has one too, no record is needed: that lock holds no change.
     let mut writes = Writes::default();
     if lock.is_expired(check.now) {
         if lock.intent == Intent::Pessimistic && check.is_about_pessimistic {
@@ -79,12 +85,19 @@ fn check_locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
         writes.roll_back(slot);
         return rolled_back(RollbackReason::Expired, writes);
     }
+
+    // The transaction is alive. Push its commit past the caller's timestamp, so that the caller can
+    // read the old version without waiting (T4). A commit below the new minimum is refused. A lock
+    // without a minimum is not pushed, because its client has not allowed that.
     let mut lock = lock.clone();
     let can_push = !lock.is_async && lock.min_commit != Timestamp::ZERO;
     if can_push && check.caller != Timestamp::MAX && check.caller >= lock.min_commit {
         lock.min_commit = check.caller.next().max(check.now);
         writes.lock(slot, &lock);
     }
+
+    // An earlier push may suffice too. A read of the newest version needs none: it is ordered before
+    // the commit, which cannot have been acknowledged while the primary is locked.
     let is_later = check.caller != Timestamp::ZERO && lock.min_commit > check.caller;
     let is_pushed = !lock.is_async && (is_later || check.caller == Timestamp::MAX);
     open(lock, is_pushed, writes)
