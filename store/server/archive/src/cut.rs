@@ -98,16 +98,23 @@ fn shape(leadership: &Leadership) -> impl PartialEq {
 
 /// Returns the cut that the views of one round's stores form.
 pub(crate) fn decide(series: u64, views: &[&StoreView]) -> Result<Capture, NoCut> {
+    // Collect the terms of all replicas first, because a leader's voters are on other stores.
     let replicas = views.iter().flat_map(|it| it.replicas.values());
     let terms = BTreeMap::from_iter(replicas.map(|it| (it.peer, it.term)));
-    let (mut positions, mut highest, mut is_sealed) =
-        (Vec::<&Position>::new(), Watermarks::default(), true);
+
+    // Take the position of each leader that was steady throughout the pause.
+    let mut positions = Vec::<&Position>::new();
+    let mut highest = Watermarks::default();
+    let mut is_sealed = true;
     let steady = views.iter().flat_map(|view| {
         view.replicas
             .values()
             .filter(|it| !view.disturbed.contains(&it.region))
     });
     for (replica, leadership) in steady.filter_map(|it| Some((it, it.leadership.as_ref()?))) {
+        // A deposed leader may lack committed writes (B5). A successor needs a majority in a later
+        // term, so a majority without one rules it out. A joint configuration needs that of both
+        // halves.
         let confirm = |voters: &[u64]| {
             let agreeing = voters
                 .iter()
@@ -119,10 +126,16 @@ pub(crate) fn decide(series: u64, views: &[&StoreView]) -> Result<Capture, NoCut
         if !confirm(&leadership.voters) || !confirm(&leadership.outgoing) {
             continue;
         }
+
+        // Check the series only after the leader is confirmed. This error ends the series, which the
+        // stale state of a deposed leader must not do.
         let mode = Mode::from_number(leadership.mode.into()).unwrap_or_default();
         if leadership.series != series || !mode.has_records() {
             return Err(NoCut::Abandoned(replica.region));
         }
+
+        // Combine the regions' states. The cut is sealed only if every region is, because an unsealed
+        // one may still accept writes (B10).
         let own = leadership.watermarks.unwrap_or_default();
         highest = Watermarks {
             time_ms: highest.time_ms.max(own.time_ms),
@@ -132,6 +145,9 @@ pub(crate) fn decide(series: u64, views: &[&StoreView]) -> Result<Capture, NoCut
         is_sealed &= mode == Mode::Sealed || planted(Mutant::SwitchOverMissesRegion);
         positions.extend(&leadership.position);
     }
+
+    // The ranges must cover all keys exactly once. A leader that was left out above shows as a gap. An
+    // overlap means that the views are from both sides of a split or a merge.
     positions.sort_unstable_by_key(|it| &it.start);
     let is_covered = positions.first().is_some_and(|it| it.start.is_empty())
         && positions.is_sorted_by(|one, next| !one.end.is_empty() && one.end == next.start)

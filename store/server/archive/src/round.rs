@@ -51,12 +51,21 @@ impl<'a> Rounds<'a> {
         last: Option<&Positions>,
     ) -> Result<Option<Capture>, RoundError> {
         self.paused = Duration::ZERO;
+
+        // Survey the stores without pausing them. An idle cluster needs no more. Otherwise this survey
+        // is the baseline that reveals which leaderships change during the pause.
         let (stores, round_trip) = self.survey().await?;
         if last == Some(&self.decide(&stores)?.positions) {
             return Ok(None);
         }
-        let (coordinator, views) = (self.coordinator, &self.views);
-        let (began, limit) = (coordinator.host.now(), PAUSE_LIMIT_MIN.max(3 * round_trip));
+
+        // Pause all stores before capturing any, because a capture ends its store's pause. The cut
+        // could otherwise miss a write on a resumed store, yet have a later one on a store that had not
+        // paused yet (B6).
+        let coordinator = self.coordinator;
+        let views = &self.views;
+        let began = coordinator.host.now();
+        let limit = PAUSE_LIMIT_MIN.max(3 * round_trip);
         let pause = |store: u64| {
             coordinator.call_within(limit, store, Step::PauseUs(limit.as_micros() as u64))
         };
@@ -65,6 +74,9 @@ impl<'a> Rounds<'a> {
             pauses = join_all(stores.iter().map(|it| pause(*it))).await;
         }
         self.paused = coordinator.host.now().saturating_sub(began);
+
+        // Capture the positions with a second survey. It carries the pause's token, and fails if the
+        // pause has expired. A store that did not confirm its pause is skipped.
         let capture = |(at, &store): (usize, &u64)| {
             let paused = pauses.get(at).cloned();
             async move {
@@ -91,6 +103,8 @@ impl<'a> Rounds<'a> {
             self.views.entry(store).or_default().on_captured(survey);
             captured.push(store);
         }
+
+        // Decide from the captured stores alone, because the views of the others predate the pause.
         self.decide(&captured).map(Some)
     }
 

@@ -47,15 +47,28 @@ impl Coordinator<'_> {
         request: &ArchiveRequest,
         on_done: &mut (dyn FnMut(ArchiveResponse) + Send),
     ) -> Result<(), Error> {
-        let (mut request, mut calls, mut busy) =
-            (request.clone(), FuturesUnordered::new(), BTreeSet::new());
-        let (mut due, mut delay) = (self.stores(), self.timing.cut / 10);
-        let (mut timer, mut obstacle, mut is_stalled) = (self.host.sleep(delay), None, false);
+        // The request's spans shrink to the keys that are not done yet.
+        let mut request = request.clone();
+        let mut calls = FuturesUnordered::new();
+        // The stores with a call in flight, and those to call next.
+        let mut busy = BTreeSet::new();
+        let mut due = self.stores();
+        let mut delay = self.timing.cut / 10;
+        let mut timer = self.host.sleep(delay);
+        // The reason for the lack of progress, and whether one has been reported.
+        let mut obstacle = None;
+        let mut is_stalled = false;
+
         while !request.spans.is_empty() {
+            // Send all remaining spans to each due store, which executes those that it leads. A store
+            // has one call at a time, so that a slow one is not given the same work twice.
             for store in take(&mut due).into_iter().filter(|it| busy.insert(*it)) {
                 let request = request.clone();
                 calls.push(async move { (store, self.call(store, request).await) });
             }
+
+            // Wait for one response, so that a slow store does not delay the others. Responses take
+            // precedence over the timer, because progress clears the obstacle that it would report.
             let (store, response) = tokio::select! {
                 biased;
                 Some(answer) = calls.next() => answer,
@@ -64,17 +77,23 @@ impl Coordinator<'_> {
                         is_stalled = true;
                         self.on_failure(activity, &obstacle);
                     }
+
+                    // Back off, and ask all stores again: the remaining keys may have new leaders.
                     delay = Duration::min(2 * delay, self.timing.cut);
-                    (due, timer) = (self.stores(), self.host.sleep(delay));
+                    due = self.stores();
+                    timer = self.host.sleep(delay);
                     continue;
                 }
             };
+
             busy.remove(&store);
             match response {
+                // A store that has made progress may have more to do, so it is called again at once.
                 Ok(response) if !response.done.is_empty() => {
                     request.spans = subtract(&request.spans, response.done.clone());
                     on_done(response);
-                    (due, obstacle) = (vec![store], None);
+                    due = vec![store];
+                    obstacle = None;
                     if take(&mut is_stalled) {
                         self.on_success(activity);
                     }
@@ -82,6 +101,8 @@ impl Coordinator<'_> {
                 Ok(response) if !response.waits_for.is_empty() => {
                     obstacle = Some(response.waits_for)
                 }
+                // Only a refusal fails the sweep. Any other error counts as an absent store, and the
+                // timer repeats the call.
                 Err(error @ Error::Refused(_)) => return Err(error),
                 _ if busy.is_empty() => {
                     obstacle = obstacle.or_else(|| Some("a region has no leader".to_owned()))

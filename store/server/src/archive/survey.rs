@@ -57,6 +57,10 @@ impl ArchiveService {
 
     pub(super) async fn survey(&self, survey: Survey) -> Result<ArchiveResponse, ServeError> {
         let platform = &self.shared.platform;
+
+        // Read all positions before ending the pause, and then check that it was still in force. After
+        // it has expired, they may include writes that the other stores' positions do not account for
+        // (B6).
         let entries = platform.directory().all();
         let captured = Vec::from_iter(entries.iter().map(|it| progress(it)));
         if survey.pause != 0
@@ -69,25 +73,33 @@ impl ArchiveService {
         {
             return Err(busy("the pause has expired"));
         }
-        let (deadline, mut replicas) = (
-            self.deadline(APPLY_TIME_MAX),
-            Vec::with_capacity(entries.len()),
-        );
+
+        // The rest may wait, so it runs after the pause has ended.
+        let deadline = self.deadline(APPLY_TIME_MAX);
+        let mut replicas = Vec::with_capacity(entries.len());
         for (entry, captured) in entries
             .iter()
             .zip(captured)
             .filter(|(_, it)| it.version.is_some())
         {
+            // The position is the commit index, because a follower may already have shown entries that
+            // the leader has not applied (B5).
             let index = if planted(Mutant::CutAtAppliedIndex) {
                 captured.applied
             } else {
                 captured.commit.index
             };
+
+            // Wait until the leader has applied that index. Its state would otherwise miss a split or a
+            // freeze that the position includes.
             let mut applied = captured.applied;
             while applied < index && entry.view().leads && platform.now() < deadline {
                 platform.sleep(Duration::from_millis(1)).await;
                 applied = progress(entry).applied;
             }
+
+            // Report a leadership only for the term of the capture, and only if an entry of that term
+            // was committed. Until then, a new leader's commit index may be behind its predecessor's.
             let view = entry.view();
             let leads = view.leads
                 && view.term == captured.term
