@@ -59,6 +59,7 @@ for may_depend in EDGES.values():
 EDGES["tinykv-mutants"] = set()
 PRODUCT = {name.removeprefix("tinykv-") for name in EDGES}
 EDGES["tinykv-commit"] = set()
+EDGES["tinykv-test-environment"] = set()
 EDGES["tinykv-proto-generator"] = set()
 EDGES["tinykv-isolation"] = {"env", "client"}
 EDGES["tinykv-sim"] = PRODUCT | {"isolation"}
@@ -177,6 +178,8 @@ def main():
             continue
         for dependency in packages[member]["dependencies"]:
             other = dependency["name"]
+            if (other, dependency["kind"]) == ("tinykv-test-environment", "dev"):
+                continue
             if other.startswith("tinykv-") and other.removeprefix("tinykv-") not in EDGES[name]:
                 breaches.append(f"{name} may not depend on {other}")
         if packages[member]["publish"] != []:

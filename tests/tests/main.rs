@@ -33,6 +33,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_cluster::{Cluster, Node, free_ports, http};
+use tinykv_test_environment as _;
 
 /// Timeout of one test.
 const TIME_LIMIT: Duration = Duration::from_secs(180);

@@ -90,7 +90,7 @@ mod tests {
     use crate::logging::{LogFormat, LogLevel};
 
     /// The environment variable that marks the child process and selects where it panics.
-    const TRIAL: &str = "TINYKV_TRIAL_OF_PANIC";
+    const TRIAL: &str = "TINYKV_TEST_TRIAL_OF_PANIC";
     /// The guarantee is one second, but the machine may be busy.
     const LIMIT: Duration = Duration::from_secs(10);
 

@@ -30,3 +30,6 @@ pub mod server;
 pub mod settings;
 pub mod spawn;
 pub mod version;
+
+#[cfg(test)]
+use tinykv_test_environment as _;

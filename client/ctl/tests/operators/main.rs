@@ -12,6 +12,7 @@ use tinykv_proto::pdpb::pd_server::{Pd, PdServer};
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::placement_server::{Placement, PlacementServer};
 use tinykv_proto::{metapb, pdpb, placement};
+use tinykv_test_environment as _;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::task::JoinSet;

@@ -22,3 +22,5 @@ mod versions;
 // The crate that this file belongs to depends on this one.
 #[path = "../../../../tests/harness/src/ports.rs"]
 pub mod ports;
+
+use tinykv_test_environment as _;

@@ -6,6 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use tinykv_keys::Bounds;
 use tinykv_proto::backup::{Family, Manifest, Pair, Part};
+use tinykv_test_environment as _;
 
 use crate::lock::Holder;
 use crate::{Keys, Location, Removal, file, manifest};
