@@ -30,7 +30,6 @@ mod scaling;
 mod scheduler;
 mod sim;
 mod tls;
-mod verification;
 mod watch;
 
 use std::process::ExitCode;
@@ -73,7 +72,6 @@ pub(crate) enum Command {
     Backups(backups::Args),
     Archive(archive::Args),
     Disaster(disaster::Args),
-    Verification(verification::Args),
     Watch(watch::Args),
     Instructions(instructions::Args),
     #[cfg(feature = "compare")]
@@ -113,7 +111,6 @@ impl Command {
             Command::Archive(args) => archive::main(args),
             Command::Disaster(args) => disaster::main(args),
             Command::Backups(args) => backups::main(args),
-            Command::Verification(args) => verification::main(args),
             Command::Watch(args) => watch::main(args),
             Command::Instructions(args) => instructions::main(args),
             #[cfg(feature = "compare")]
