@@ -349,12 +349,13 @@ impl<S: StateMachine> Shard<S> {
         run.effects
     }
 
-    /// Schedules a finished replica, unless the run has destroyed it.
+    /// Sends the snapshots of a finished replica and schedules it, unless the run has destroyed it.
     fn end_run(&mut self, handle: Handle, effects: &mut Effects<S::Reply>) {
         let Some(replica) = self.replicas.at(handle) else {
             self.awaits_log = true;
             return;
         };
+        replica.send_snapshots(effects);
         replica.end_run();
         if let Some(progress) = replica.take_progress() {
             effects.progress.push(progress);

@@ -55,12 +55,10 @@ impl<S: StateMachine> Replica<S> {
         self.discard_offer(run);
 
         // Act on the applied state only now. A read may wait for an entry that the loop has applied,
-        // and must be refused if that entry was a split or a freeze. A snapshot is taken after the
-        // batch is written, so it must name the index that the loop has reached.
+        // and must be refused if that entry was a split or a freeze.
         self.drive_merge(run);
         self.notify_removed_peers(run);
         self.release_reads(run);
-        self.send_snapshots(run);
 
         // Publish the lease after everything that can end or restore it. That includes the end of a
         // transfer, during which there is none (R12).

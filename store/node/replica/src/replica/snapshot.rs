@@ -12,7 +12,7 @@ use tinykv_wal::Record;
 
 use super::life::{DamagedPhase, LifecycleState};
 use super::{Install, InstallStage, OfferedSnapshot, Replica, StoppedSources};
-use crate::effects::{DropReason, RegionChange, SnapshotInstall, SnapshotSend};
+use crate::effects::{DropReason, Effects, RegionChange, SnapshotInstall, SnapshotSend};
 use crate::event::{InstallError, LocalBody, PeerBody, PeerMessage, ReceivedSnapshot};
 use crate::machine::StateMachine;
 use crate::outcome::{Outcome, UndeterminedReason};
@@ -22,9 +22,12 @@ use crate::region::Region;
 use crate::run::{AwaitedRecord, Run};
 
 impl<S: StateMachine> Replica<S> {
-    /// Asks the shell to send the snapshots that the core requested, as of this run's applied
-    /// index.
-    pub(super) fn send_snapshots(&mut self, run: &mut Run<'_, S::Reply>) {
+    /// Asks the shell to send the snapshots that the core requested. The shell takes them after writing
+    /// the run's batch, so the run must apply no further entry.
+    pub(crate) fn send_snapshots(&mut self, effects: &mut Effects<S::Reply>) {
+        if self.snapshots_wanted.is_empty() || !self.lifecycle.participates_in_raft() {
+            return;
+        }
         for request in std::mem::take(&mut self.snapshots_wanted) {
             let (Some(state), Some(to)) = (self.state.clone(), self.find_peer(request.to)) else {
                 self.raft
@@ -50,7 +53,7 @@ impl<S: StateMachine> Replica<S> {
             };
             self.sending.insert(request.to, self.applied);
             self.log.catching_up.insert(request.to, self.applied.index);
-            run.effects.snapshot_sends.push(SnapshotSend {
+            effects.snapshot_sends.push(SnapshotSend {
                 message: self.envelope(to, PeerBody::Raft(message)),
                 metadata,
                 state,

@@ -8,9 +8,10 @@ use tinykv_raft::{
     MessageBody, PeerId, Seq, Snapshot, SnapshotMetadata, Term, VoteKind, VoteRequest,
 };
 use tinykv_replica::{
-    BirthParams, Command, DropReason, Effects, Event, FIRST_ENTRY, InstallError, KeyRange, Lookup,
-    Peer, PeerBody, PeerMessage, Proposal, ReadError, Reader, ReceivedSnapshot, Region,
-    RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig, SnapshotHandle, StoreId, WaiterId,
+    AdminAction, AdminRequest, BirthParams, Command, DropReason, Effects, Event, FIRST_ENTRY,
+    InstallError, KeyRange, Lookup, Peer, PeerBody, PeerMessage, Proposal, ReadError, Reader,
+    ReceivedSnapshot, Region, RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig,
+    SnapshotHandle, SplitIds, StoreId, WaiterId,
 };
 use tinykv_wal::Record;
 
@@ -111,13 +112,12 @@ pub(crate) fn raft(from: Peer, term: u64, body: MessageBody) -> PeerBody {
     })
 }
 
-/// A leader that counts a learner among its peers.
+/// A leader of the keys before `z` that counts a learner among its peers.
 fn leading(learner: Peer) -> Single {
     let mut single = Single::new();
-    single.run(Event::Create(BirthParams {
-        peer: HERE,
-        state: state(&[HERE, learner]),
-    }));
+    let mut state = state(&[HERE, learner]);
+    state.region.end = Bytes::from_static(b"z");
+    single.run(Event::Create(BirthParams { peer: HERE, state }));
     single
 }
 
@@ -154,8 +154,8 @@ fn the_leader_resends_the_range_to_an_unresponsive_peer() {
     assert_eq!(calls_with_keys(&mut single, 50).last(), Some(&true));
 }
 
-#[test]
-fn a_peer_that_needs_compacted_entries_gets_a_snapshot_immediately() {
+/// Returns a leader whose learner needs old entries, and the event that reports them as compacted.
+fn leading_with_compacted_log() -> (Single, Event) {
     let other = Peer::learner(PeerId(2), StoreId(2));
     let mut single = leading(other);
     for number in 1..10 {
@@ -177,13 +177,58 @@ fn a_peer_that_needs_compacted_entries_gets_a_snapshot_immediately() {
     let accepted = accepts(&single, other, FIRST_ENTRY.index);
     let mut effects = single.run(accepted);
     let request = effects.entry_fetches.pop().expect("old entries are wanted");
-    let nothing = Event::EntriesFetched {
+    let no_entries = Event::EntriesFetched {
         request,
         entries: Ok(Vec::new()),
     };
-    let after = single.run(nothing);
+    (single, no_entries)
+}
+
+#[test]
+fn a_peer_that_needs_compacted_entries_gets_a_snapshot_immediately() {
+    let (mut single, no_entries) = leading_with_compacted_log();
+    let after = single.run(no_entries);
     assert!(after.entry_fetches.is_empty(), "it asks again");
     assert_eq!(after.snapshot_sends.len(), 1);
+}
+
+/// The shell takes a snapshot after it has written the run's batch. A receiver that got an earlier index
+/// would apply some entries twice.
+#[test]
+fn a_snapshot_names_the_last_entry_of_a_run_that_resumes_after_a_split() {
+    let (mut single, no_entries) = leading_with_compacted_log();
+
+    // A split whose child exists already, as after a restart, needs no further run. Only the id
+    // matters, and the parent's keys cannot be claimed twice.
+    let mut child = state(&[Peer::voter(PeerId(11), HERE.store)]);
+    child.region.id = GroupId(8);
+    child.region.start = Bytes::from_static(b"z");
+    single.run(Event::Create(BirthParams {
+        peer: child.region.peers[0],
+        state: child,
+    }));
+    let split = Event::Admin(AdminRequest {
+        group: GROUP,
+        action: AdminAction::Split {
+            epoch: RegionEpoch::FIRST,
+            keys: vec![Bytes::from_static(b"m")],
+            ids: vec![SplitIds {
+                region: GroupId(8),
+                peers: vec![PeerId(11), PeerId(12)],
+            }],
+        },
+        deadline: Duration::from_secs(60),
+        waiter: None,
+    });
+    let proposed = single.shard.run_once(&mut vec![split], single.now, &Empty);
+
+    // One run commits the split, and finds that the learner needs a snapshot.
+    let persisted = Event::Persisted(proposed.persist.expect("the split is proposed"));
+    let mut inbox = vec![persisted, no_entries];
+    let effects = single.shard.run_once(&mut inbox, single.now, &Empty);
+    let status = single.shard.status(GROUP).expect("it lives here");
+    assert_eq!(status.applied, status.raft.last);
+    assert_eq!(effects.snapshot_sends[0].metadata.last, status.applied);
 }
 
 /// A learner-to-be whose snapshot is being installed.
