@@ -1,6 +1,7 @@
 //! Faults of real networks, on named hosts in network namespaces. Needs root.
 
 mod addresses;
+mod coordinators;
 mod diagnosis;
 mod health;
 mod links;
@@ -99,8 +100,9 @@ fn until(cluster: &Cluster, mut holds: impl FnMut() -> bool) {
 }
 
 fn random_value(bytes: usize) -> Vec<u8> {
-    let mut random = Prng::new(1);
-    (0..bytes).map(|_| random.below(256) as u8).collect()
+    let mut value = vec![0; bytes];
+    Prng::new(1).fill(&mut value);
+    value
 }
 
 /// Writes a value that cannot be compressed, through the first store.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::{Cluster, Node, ProcessConfig, Site, skip};
 use names::NameServer;
 use namespace::Namespace;
-use router::Router;
+use router::{Link, Router};
 
 pub(crate) use namespace::missing_requirement;
 
@@ -200,7 +200,13 @@ impl Network {
     /// Limits the rate at which a host receives, until the network is healed.
     pub fn limit_bandwidth(&mut self, host: Host, mbit_per_s: u64) {
         self.router
-            .change(|it| it.mbit_per_s.insert(host, mbit_per_s));
+            .change(|it| it.mbit_per_s.insert(Link::To(host), mbit_per_s));
+    }
+
+    /// Limits the rate at which a host sends, until the network is healed.
+    pub fn limit_upload(&mut self, host: Host, mbit_per_s: u64) {
+        self.router
+            .change(|it| it.mbit_per_s.insert(Link::From(host), mbit_per_s));
     }
 
     /// Drops the packets from one host to another, until the network is healed.

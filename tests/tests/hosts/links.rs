@@ -1,7 +1,7 @@
 //! Links that are silent, broken or thin.
 
 use bytes::Bytes;
-use tinykv_client::{Options, RawClient, WriteBatch};
+use tinykv_client::WriteBatch;
 
 use super::*;
 
@@ -89,29 +89,9 @@ fn a_large_value_on_slow_links_causes_no_election() {
     });
 }
 
+/// Replicating the batch takes longer than the lifetime of a small transaction.
 #[test]
 fn a_large_raw_transaction_commits_on_slow_links() {
-    write_large_batch_slowly(|_| {});
-}
-
-#[test]
-fn a_raw_transaction_is_retried_after_a_new_leader_rolls_it_back() {
-    write_large_batch_slowly(|cluster| {
-        let deadline = Duration::from_millis(200);
-        let is_locked_or_written = || {
-            within_limit(async {
-                let client = RawClient::new(&cluster.placements(), Options { deadline });
-                Ok(!matches!(client.get("a").await, Ok(None)))
-            })
-        };
-        until(cluster, is_locked_or_written);
-        lead(cluster, "a", 1);
-    });
-}
-
-/// Writes a batch across two regions, and runs `meanwhile` beside it. Replicating the batch takes
-/// longer than the lifetime of a small transaction.
-fn write_large_batch_slowly(meanwhile: impl FnOnce(&Cluster) + Send) {
     on_hosts(1, |cluster, network| {
         cluster.ctl_ok(&["region", "split", "b", "--wait"]);
         for key in ["a", "key"] {
@@ -122,16 +102,12 @@ fn write_large_batch_slowly(meanwhile: impl FnOnce(&Cluster) + Send) {
         }
         let value = Bytes::from(random_value(4_000_000));
         let batch = WriteBatch::new().put("a", "1").put("key", value.clone());
-        let placements = cluster.placements();
-        let write = async {
-            let client = tinykv_cluster::load::client(&placements, PATIENCE).await?;
+        let found = within_limit(async {
+            let client = tinykv_cluster::load::client(&cluster.placements(), PATIENCE).await?;
             client.write(batch).await.map_err(|it| it.to_string())?;
             client.get("key").await.map_err(|it| it.to_string())
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(|| assert!(within_limit(write) == Some(value)));
-            meanwhile(cluster);
         });
+        assert!(found == Some(value));
         assert_eq!(redis(cluster, 0, "GET a"), Answer::bulk("1"));
     });
 }

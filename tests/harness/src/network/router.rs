@@ -34,14 +34,21 @@ pub(super) struct Links {
     pub(super) round_trip: Duration,
     /// The delay of the name server's responses.
     pub(super) look_up: Duration,
-    /// The rate at which each limited host receives.
-    pub(super) mbit_per_s: BTreeMap<Host, u64>,
+    /// The rate of each limited link.
+    pub(super) mbit_per_s: BTreeMap<Link, u64>,
     /// The directed links that drop everything.
     pub(super) cuts: BTreeSet<(Host, Host)>,
     /// Number of packets that the cuts dropped.
     pub(super) dropped: u64,
-    /// The time at which each limited host will have received its queue.
-    busy_until: BTreeMap<Host, Instant>,
+    /// The time at which each limited link will have carried its queue.
+    busy_until: BTreeMap<Link, Instant>,
+}
+
+/// One direction of a host's connection to the router.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Link {
+    From(Host),
+    To(Host),
 }
 
 #[derive(Debug, Default)]
@@ -168,14 +175,20 @@ impl Links {
             _ if from.zone() == to.zone() => Duration::ZERO,
             _ => self.round_trip / 2,
         };
-        let Some(rate) = self.mbit_per_s.get(&to) else {
-            return Some(now + delay);
+        let sent = self.cross(Link::From(from), bytes, now)?;
+        Some(self.cross(Link::To(to), bytes, sent)? + delay)
+    }
+
+    /// Returns the time at which a packet has crossed a link, or `None` if the link's queue is full.
+    fn cross(&mut self, link: Link, bytes: u64, now: Instant) -> Option<Instant> {
+        let Some(rate) = self.mbit_per_s.get(&link) else {
+            return Some(now);
         };
-        let busy_until = self.busy_until.entry(to).or_insert(now);
-        let received = now.max(*busy_until) + Duration::from_nanos(bytes * 8_000 / rate);
-        (received <= now + QUEUE_MAX).then(|| {
-            *busy_until = received;
-            received + delay
+        let busy_until = self.busy_until.entry(link).or_insert(now);
+        let crossed = now.max(*busy_until) + Duration::from_nanos(bytes * 8_000 / rate);
+        (crossed <= now + QUEUE_MAX).then(|| {
+            *busy_until = crossed;
+            crossed
         })
     }
 }
