@@ -130,6 +130,8 @@ impl<S: StateMachine> Node<S> {
             .limit_snapshots(parts.options.snapshot_bytes_per_second);
         let shard_threads = Threads::new(parts.fatal.clone());
         common.start_shards(&parts, (found, sockets), &snapshots, &shard_threads)?;
+        let transport = common.transport.clone();
+        other_threads.spawn("keep-alive", move || transport.keep_alive())?;
         let maintenance = Maintenance::start(
             &other_threads,
             parts.options.maintenance_threads,

@@ -46,7 +46,7 @@ use std::vec::Drain;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use tinykv_env::Env;
 use tinykv_process::identity::{Identity, Registrations, StartHistory};
 use tinykv_process::spawn::Tasks;
@@ -198,6 +198,8 @@ struct Shared {
     metrics: NodeMetrics,
     env: Arc<dyn Env>,
     liveness: Mutex<StoreLiveness>,
+    /// Wakes [`Transport::keep_alive`] when support is wanted, or the transport stops.
+    keep_alive_wakeup: Condvar,
     reachability: Mutex<Reachability>,
     snapshots_out: RateLimiter,
     snapshots_in: RateLimiter,
@@ -252,6 +254,7 @@ impl Transport {
                 metrics,
                 env,
                 liveness: Mutex::new(StoreLiveness::new(boot, LivenessConfig::default())),
+                keep_alive_wakeup: Condvar::new(),
                 reachability: Mutex::default(),
                 snapshots_out: RateLimiter::default(),
                 snapshots_in: RateLimiter::default(),
@@ -298,6 +301,9 @@ impl Transport {
     /// Closes all connections in both directions. Queued messages are lost, as in a crash.
     pub(crate) fn stop(&self) {
         self.shared.stop.cancel();
+        // With the lock, the notification cannot fall between the waiter's check and its wait.
+        let _liveness = self.shared.liveness.lock();
+        self.shared.keep_alive_wakeup.notify_one();
     }
 
     /// Runs a task until the transport stops.

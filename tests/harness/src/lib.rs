@@ -16,6 +16,7 @@ pub mod exact;
 mod exit;
 mod group;
 pub mod health;
+mod hold;
 pub mod http;
 pub mod layout;
 pub mod load;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_client::WriteBatch;
+use tinykv_cluster::resp::command;
 
 use super::*;
 
@@ -72,21 +73,58 @@ fn a_store_serves_around_a_broken_link_and_doctor_names_it() {
 #[test]
 fn a_large_value_on_slow_links_causes_no_election() {
     on_hosts(1, |cluster, network| {
-        let elections = || [0, 1, 2].map(|it| metric(cluster, it, "tinykv_elections_total"));
-        set_random(cluster, "key", 1);
-        let before = elections();
-        for store in [1, 2] {
-            network.limit_bandwidth(Host::Own(Node::Store(store)), 20);
-        }
-        set_random(cluster, "key", 6_000_000);
-        assert_eq!(
-            elections(),
-            before,
-            "{}{}",
-            timelines(cluster),
-            cluster.logs()
-        );
+        assert_no_election_on_slow_links(cluster, network, || {
+            set_random(cluster, "key", 6_000_000);
+        });
     });
+}
+
+/// Copying a large value for two followers takes a shard about 10 ms of processor time. On a busy machine
+/// that lasts for over half a second, which exceeds the shortest election timeout.
+#[test]
+fn a_shard_that_is_busy_with_a_large_value_causes_no_election() {
+    network::within("hosts", |network| {
+        // The followers of awake regions time out first.
+        let planned = network.cluster(binary(), Host::Own, 1, 3).expect("a plan");
+        let arguments = ["--shards", "1", "--hibernate-after-s", "0"];
+        let cluster = &within_limit(scenario::start(planned.with_store_arguments(&arguments)));
+        pin_leaders(cluster);
+        lead(cluster, "key", 0);
+        let keys = Vec::from_iter((10..30).map(|it| Bytes::from(format!("other{it}"))));
+        let placements = cluster.placements();
+        within_limit(operator::split_in_batches(&placements, &keys, PATIENCE));
+
+        let set = command(&[b"SET", b"key", &random_value(6_000_000)]);
+        assert_no_election_on_slow_links(cluster, network, || {
+            let mut connection = connect(cluster, 0);
+            connection.send(&set).expect("sent");
+            let held = cluster.hold_thread(Node::Store(0), "shard-0", Duration::from_millis(600));
+            held.expect("root may trace");
+            assert_eq!(connection.read().expect("an answer"), Answer::ok());
+        });
+    });
+}
+
+/// Slows the links to the followers of `key`, and runs `write`.
+fn assert_no_election_on_slow_links(
+    cluster: &Cluster,
+    network: &mut Network,
+    write: impl FnOnce(),
+) {
+    let elections = || [0, 1, 2].map(|it| metric(cluster, it, "tinykv_elections_total"));
+    set_random(cluster, "key", 1);
+    let before = elections();
+    for store in [1, 2] {
+        network.limit_bandwidth(Host::Own(Node::Store(store)), 20);
+    }
+    write();
+    assert_eq!(
+        elections(),
+        before,
+        "{}{}",
+        timelines(cluster),
+        cluster.logs()
+    );
 }
 
 /// Replicating the batch takes longer than the lifetime of a small transaction.

@@ -222,5 +222,7 @@ pub use shard::{
     divide_recovered,
 };
 pub use split::SplitIds;
-pub use store_liveness::{Heartbeat, LivenessChanges, LivenessConfig, StoreLiveness};
+pub use store_liveness::{
+    Heartbeat, KEEP_ALIVE_INTERVAL, LivenessChanges, LivenessConfig, STUCK_AFTER, StoreLiveness,
+};
 pub use store_support::{SupportChange, SupportPromise, SupportRenewal, SupportRequest};

@@ -11,6 +11,7 @@
 //! 2. Call [`StoreLiveness::on_heartbeat`] with each incoming [`Heartbeat`].
 //! 3. Call [`StoreLiveness::poll`] after each of these and at every tick. It returns the heartbeats
 //!    to send, the leases to extend and the events to post to all shards.
+//! 4. Call [`StoreLiveness::keep_alive`] from a thread that runs no shard, while support is wanted.
 //!
 //! A store is lost when it is silent for too long or has restarted. A group hibernates only while
 //! the stores it depends on are fresh, so a lost store wakes exactly those groups. No safety
@@ -26,6 +27,14 @@ use crate::region::StoreId;
 use crate::store_support::{
     StoreSupport, SupportChange, SupportPromise, SupportRenewal, SupportRequest,
 };
+
+/// The interval between calls of [`StoreLiveness::keep_alive`], and the time without a poll from which
+/// they send requests.
+pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time without progress after which a shard counts as stuck. Its store then stops its heartbeats, so
+/// that the shard's groups elect other leaders.
+pub const STUCK_AFTER: Duration = Duration::from_millis(500);
 
 /// Heartbeat intervals and timeouts between stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,6 +181,11 @@ impl StoreLiveness {
         self.support.is_idle()
     }
 
+    /// Returns whether the support of any store is wanted.
+    pub fn wants_support(&self) -> bool {
+        self.support.is_wanted()
+    }
+
     /// Handles a heartbeat from another store.
     pub fn on_heartbeat(&mut self, from: StoreId, heartbeat: Heartbeat, now: Duration) {
         self.changes.commits.extend(heartbeat.commits);
@@ -247,18 +261,37 @@ impl StoreLiveness {
             }
         }
         for (store, request) in calls {
-            let commits = request.map_or_else(Vec::new, |_| self.support.take_commits(store));
-            let call = Heartbeat {
-                commits,
-                request,
-                ..self.heartbeat(true)
-            };
+            let call = self.call(store, request);
             self.changes.heartbeats.push((store, call));
         }
         LivenessChanges {
             renewals: std::mem::take(&mut self.support.renewals),
             support: std::mem::take(&mut self.support.changes),
             ..std::mem::take(&mut self.changes)
+        }
+    }
+
+    /// Returns the requests for support that are overdue because no shard has polled.
+    ///
+    /// One long run, such as that of a large value on a busy machine, would otherwise end the support
+    /// and start an election in every awake group that this store leads (A4). Unlike a poll, this finds
+    /// no store lost, because the busy shard has yet to read the others' heartbeats.
+    pub fn keep_alive(&mut self, now: Duration) -> Vec<(StoreId, Heartbeat)> {
+        let unpolled = now.saturating_sub(self.polled_at.unwrap_or(now));
+        if !(KEEP_ALIVE_INTERVAL..STUCK_AFTER).contains(&unpolled) {
+            return Vec::new();
+        }
+        let requests = self.support.due_requests(now).into_iter();
+        requests
+            .map(|(store, request)| (store, self.call(store, Some(request))))
+            .collect()
+    }
+
+    fn call(&mut self, store: StoreId, request: Option<SupportRequest>) -> Heartbeat {
+        Heartbeat {
+            commits: request.map_or_else(Vec::new, |_| self.support.take_commits(store)),
+            request,
+            ..self.heartbeat(true)
         }
     }
 

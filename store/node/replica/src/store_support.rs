@@ -150,7 +150,12 @@ impl StoreSupport {
 
     /// Returns whether no support is wanted or given, so that no timer is running.
     pub(crate) fn is_idle(&self) -> bool {
-        self.request_at.is_empty() && self.given.is_empty()
+        !self.is_wanted() && self.given.is_empty()
+    }
+
+    /// Returns whether the support of any store is wanted.
+    pub(crate) fn is_wanted(&self) -> bool {
+        !self.request_at.is_empty()
     }
 
     /// Replaces the stores whose support a shard wants.
@@ -278,6 +283,11 @@ impl StoreSupport {
                 self.changes.push((*store, SupportChange::Lost));
             }
         }
+        self.due_requests(now)
+    }
+
+    /// Returns the requests that are due, and schedules the next ones.
+    pub(crate) fn due_requests(&mut self, now: Duration) -> Vec<(StoreId, SupportRequest)> {
         let due = self.request_at.iter_mut().filter(|(_, at)| **at <= now);
         let requests = due.map(|(store, at)| {
             *at = now + REQUEST_INTERVAL;

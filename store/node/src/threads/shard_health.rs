@@ -3,11 +3,9 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use crate::metrics::atomic_time::AtomicTime;
+use tinykv_replica::STUCK_AFTER;
 
-/// Time without a poll after which a shard counts as stuck. Its process then stops its heartbeats,
-/// so that the shard's groups elect other leaders.
-const RUN_TIME_MAX: Duration = Duration::from_millis(500);
+use crate::metrics::atomic_time::AtomicTime;
 
 /// The health of one shard, as its thread publishes it.
 #[derive(Debug, Default)]
@@ -23,6 +21,6 @@ pub(crate) struct ShardHealth {
 impl ShardHealth {
     /// Returns whether the thread is stuck.
     pub(crate) fn is_stuck(&self, now: Duration) -> bool {
-        self.running_since.age(now) > Some(RUN_TIME_MAX)
+        self.running_since.age(now) > Some(STUCK_AFTER)
     }
 }

@@ -2,13 +2,17 @@
 //!
 //! [`StoreLiveness`] makes the decisions; this module connects it to streams and shards. It is
 //! polled right after each input. Its heartbeats go to the queues, and every shard is notified of its
-//! findings in their order.
+//! findings in their order. Only shards poll, so a thread of its own keeps the requests for support going
+//! while they are busy.
 
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use tinykv_proto::peer;
 use tinykv_raft::{EntryId, GroupId, LogIndex, SupportEpoch, Term};
-use tinykv_replica::{Heartbeat, StoreId, StoreLiveness, SupportPromise, SupportRequest};
+use tinykv_replica::{
+    Heartbeat, KEEP_ALIVE_INTERVAL, StoreId, StoreLiveness, SupportPromise, SupportRequest,
+};
 
 use super::service::check_current;
 use super::{AdmittedStore, CONTROL_LANE, Rejection, Shared, Transport};
@@ -22,6 +26,7 @@ impl Transport {
     /// Replaces the set of stores whose support a shard wants.
     pub(crate) fn want_support(&self, shard: usize, stores: Vec<StoreId>) {
         self.update_liveness(|liveness, _| liveness.want_support(shard, stores));
+        self.shared.keep_alive_wakeup.notify_one();
     }
 
     /// Lists committed entries in the next heartbeat to each store.
@@ -42,6 +47,24 @@ impl Transport {
     /// Advances the liveness timers. Must be called at every tick.
     pub(crate) fn tick(&self) {
         self.update_liveness(|_, _| ());
+    }
+
+    /// Sends the requests for support that busy shards miss, until the transport stops. The calling
+    /// thread sleeps while no support is wanted.
+    pub(crate) fn keep_alive(&self) {
+        let wakeup = &self.shared.keep_alive_wakeup;
+        let mut liveness = self.shared.liveness.lock();
+        while !self.shared.stop.is_cancelled() {
+            let now = self.shared.env.now();
+            let heartbeats = liveness.keep_alive(now);
+            if !heartbeats.is_empty() {
+                MutexGuard::unlocked(&mut liveness, || self.send_heartbeats(heartbeats, now));
+            } else if liveness.wants_support() {
+                wakeup.wait_for(&mut liveness, KEEP_ALIVE_INTERVAL);
+            } else {
+                wakeup.wait(&mut liveness);
+            }
+        }
     }
 
     /// Handles an incoming heartbeat.
@@ -89,12 +112,16 @@ impl Transport {
         if !news.commits.is_empty() {
             sink.on_committed(news.commits);
         }
+        self.send_heartbeats(news.heartbeats, now);
+    }
+
+    fn send_heartbeats(&self, heartbeats: Vec<(StoreId, Heartbeat)>, now: Duration) {
         // Withhold heartbeats while a shard is stuck. The followers of supported and hibernating groups
         // then wake up and replace its leaders.
-        if sink.is_stuck(now) {
+        if self.shared.sink.is_stuck(now) {
             return;
         }
-        for (store, heartbeat) in news.heartbeats {
+        for (store, heartbeat) in heartbeats {
             self.shared.metrics.heartbeat_counter("sent").inc();
             let queue = self.queue(store, CONTROL_LANE);
             // One that waits for a connection would bring an outdated time.

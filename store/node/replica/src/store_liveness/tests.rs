@@ -181,3 +181,34 @@ fn an_unwatched_store_is_not_fresh_when_watched_again() {
     pair.run(50);
     assert_eq!(pair.said(), [(ONE, "fresh", TWO)]);
 }
+
+/// Returns the time for which a store keeps its support after its last poll, if it only keeps alive.
+fn support_without_polls(keeps_alive: bool) -> Duration {
+    let mut pair = Pair::new();
+    let leader = pair.stores.get_mut(&ONE).expect("one of the pair");
+    leader.want_support(0, vec![TWO]);
+    pair.run(1_000);
+    let mut leader = pair.stores.remove(&ONE).expect("one of the pair");
+    let mut follower = pair.stores.remove(&TWO).expect("one of the pair");
+    let is_withdrawal = |(_, it): &(StoreId, _)| matches!(it, SupportChange::Withdrawn { .. });
+    let mut silence = Duration::ZERO;
+    loop {
+        silence += KEEP_ALIVE_INTERVAL;
+        let now = pair.now + silence;
+        if keeps_alive {
+            for (_, heartbeat) in leader.keep_alive(now) {
+                follower.on_heartbeat(ONE, heartbeat, now);
+            }
+        }
+        if follower.poll(now).support.iter().any(is_withdrawal) {
+            return silence;
+        }
+        assert!(silence < 4 * STUCK_AFTER, "a stuck store keeps its support");
+    }
+}
+
+#[test]
+fn a_store_keeps_its_support_during_a_long_run_but_not_when_it_is_stuck() {
+    assert!(support_without_polls(false) <= STUCK_AFTER);
+    assert_eq!(support_without_polls(true), Duration::from_millis(900));
+}
