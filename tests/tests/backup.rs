@@ -16,11 +16,11 @@ mod status;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde_json::Value;
 use tinykv_client::{Bytes, Options, RawClient};
+use tinykv_cluster::fixtures::{await_archive, await_cut};
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, scenario};
-use tinykv_env::{OsEnv, Prng};
+use tinykv_env::Prng;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -63,30 +63,6 @@ async fn fill(cluster: &Cluster, seed: u64) {
     while let Err(error) = client(&cluster.placements()).batch_put(pairs.clone()).await {
         assert!(error.is_undetermined(), "{error}");
     }
-}
-
-/// Returns the state of the cluster's archive or standby in its status, once that is as wanted.
-fn await_archive(cluster: &Cluster, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let began = tokio::time::Instant::now();
-    loop {
-        let mut status: Value =
-            serde_json::from_slice(&cluster.ctl(&["status"]).stdout).unwrap_or_default();
-        if is_wanted(&status["archive"]) {
-            return status["archive"].take();
-        }
-        assert!(began.elapsed() < PATIENCE, "{status}\n{}", cluster.logs());
-        tinykv_cluster::pause_between_polls();
-    }
-}
-
-/// Waits until all writes so far are archived or replayed.
-fn await_cut(cluster: &Cluster, primary: &Cluster) {
-    let now_ms = OsEnv::shared().wall_clock().as_millis() as u64;
-    await_archive(cluster, |it| {
-        // An idle cluster writes few batches.
-        primary.ctl(&["del", "nothing"]);
-        it["cut_ms"].as_u64() > Some(now_ms) && it["error"].is_null()
-    });
 }
 
 /// Returns the files in a directory, sorted by name.

@@ -30,31 +30,14 @@ mod watch_client;
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::Duration;
 
+use tinykv_cluster::fixtures::{TIME_LIMIT, within_limit};
 use tinykv_cluster::{Cluster, Node, free_ports, http};
 use tinykv_test_environment as _;
-
-/// Timeout of one test.
-const TIME_LIMIT: Duration = Duration::from_secs(180);
 
 /// Returns the program that runs every role and the command-line tool.
 fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_role"))
-}
-
-/// Runs `work` to completion, and panics if it fails or exceeds [`TIME_LIMIT`].
-fn within_limit<T>(work: impl Future<Output = Result<T, String>>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    let result = runtime.block_on(async { tokio::time::timeout(TIME_LIMIT, work).await });
-    match result {
-        Ok(Ok(value)) => value,
-        Ok(Err(problem)) => panic!("{problem}"),
-        Err(_) => panic!("not done within {TIME_LIMIT:?}"),
-    }
 }
 
 /// Returns the sum of a store's series that start with `name`.

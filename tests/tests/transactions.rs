@@ -18,6 +18,7 @@ mod example;
 use std::time::Duration;
 
 use tinykv_client::{Options, RawClient, TransactionClient, TransactionError, TransactionOptions};
+use tinykv_cluster::fixtures::BORDERS;
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, scenario};
 
@@ -29,11 +30,6 @@ const SPLIT_LIMIT: Duration = Duration::from_secs(60);
 /// Timeout of one call. It is generous, because the machine may be building and testing at the same
 /// time.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Split keys within the tests' key range.
-const BORDERS: [&str; 8] = [
-    "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",
-];
 
 /// Starts a cluster that is split at `BORDERS`, and runs `work` with a client of it.
 fn with_cluster(

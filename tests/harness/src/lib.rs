@@ -14,6 +14,7 @@ pub mod cost;
 pub mod draw;
 pub mod exact;
 mod exit;
+pub mod fixtures;
 mod group;
 pub mod health;
 mod hold;
