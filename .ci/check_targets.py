@@ -70,7 +70,7 @@ def features(*selection: str) -> set[str]:
 def check_features(edges: str) -> Iterator[str]:
     """Compares the product's packages with the tests', following the given edges of `cargo tree`."""
     product = features("--package", "tinykv-ctl", "--edges", edges)
-    everything = features("--workspace", "--features", "tinykv-tests/tikv-client", "--edges", f"{edges},dev")
+    everything = features("--workspace", "--features", "tinykv-tests/cluster", "--edges", f"{edges},dev")
     for line in sorted(product - everything):
         package = line.partition(" [")[0]
         wider = [other for other in everything if other.startswith(f"{package} [")]

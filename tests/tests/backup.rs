@@ -3,7 +3,6 @@
 mod archive;
 mod bad_input;
 mod bucket;
-mod drills;
 mod encryption;
 mod faults;
 mod keep;

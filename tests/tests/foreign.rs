@@ -17,25 +17,17 @@ mod resp_clients;
 mod resp_followers;
 mod resp_load;
 mod resp_units;
-#[cfg(feature = "tikv-client")]
 mod tikv_changes;
-#[cfg(feature = "tikv-client")]
 mod tikv_errors;
-mod tikv_python;
-#[cfg(feature = "tikv-client")]
 mod tikv_rust;
-#[cfg(feature = "tikv-client")]
 mod tikv_transactions;
 
 use std::time::Duration;
 
-use tinykv_cluster::fixtures::{BORDERS, assert_success, split_cluster};
+use tinykv_cluster::fixtures::{BORDERS, PYTHON, assert_success, split_cluster};
 use tinykv_cluster::{Cluster, skip};
 
 use crate::{binary, within_limit};
-
-/// Environment variable with the path of a Python that has the clients installed. CI creates one.
-const PYTHON: &str = "TINYKV_TEST_PYTHON";
 
 /// Timeout for the splits that precede a test.
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);

@@ -1,10 +1,10 @@
-//! Tests on clusters of real processes. They form a single binary, because each additional one
-//! would recompile the client and link the whole product.
+//! The tests on clusters of real processes that `tour` leaves out. They need the feature `cluster`.
+//!
+//! They form a single program, because each additional one would link the whole product again.
 
 mod accidents;
 mod backup;
 mod chaos;
-mod command_line;
 mod compat;
 mod copies;
 mod damage;
@@ -15,7 +15,6 @@ mod followers;
 mod foreign;
 mod full_disk;
 mod hosts;
-mod kill9;
 mod limits;
 mod load;
 mod newcomer;
@@ -23,10 +22,7 @@ mod offline;
 mod portable;
 mod security;
 mod space;
-mod transactions;
-mod typed;
 mod unreachable;
-mod watch_client;
 
 use std::net::TcpListener;
 use std::path::Path;

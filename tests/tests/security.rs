@@ -15,7 +15,6 @@ mod redis_types;
 mod rotation;
 mod rpcs;
 mod strangers;
-#[cfg(feature = "tikv-client")]
 mod tikv_rust;
 mod units;
 

@@ -16,6 +16,9 @@ pub const TIME_LIMIT: Duration = Duration::from_secs(180);
 /// Timeout for a cluster to reach an expected state.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Environment variable with the path of a Python that has the clients installed. CI creates one.
+pub const PYTHON: &str = "TINYKV_TEST_PYTHON";
+
 /// Split keys that divide `k000` to `k199` into nine regions.
 pub const BORDERS: [&str; 8] = [
     "k020", "k040", "k060", "k080", "k100", "k120", "k140", "k160",

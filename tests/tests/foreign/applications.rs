@@ -3,20 +3,9 @@
 use std::process::Command;
 
 use tinykv_cluster::operator::split;
-use tinykv_cluster::scenario::{self, JobQueue};
 
 use super::{PYTHON, SPLIT_LIMIT, assert_success, cluster, skip};
-use crate::{binary, within_limit};
-
-#[test]
-fn bullmq_runs_each_job_once_across_a_split_and_kills() {
-    run_jobs(JobQueue::Bullmq);
-}
-
-#[test]
-fn celery_runs_each_job_once_across_a_split_and_kills() {
-    run_jobs(JobQueue::Celery);
-}
+use crate::within_limit;
 
 #[test]
 fn rq_django_redis_and_limits_work() {
@@ -54,15 +43,4 @@ fn sidekiq_runs_queued_scheduled_and_failing_jobs() {
         .args(cluster.resp())
         .output();
     assert_success(&output.expect("Sidekiq needs Ruby"), &cluster);
-}
-
-fn run_jobs(queue: JobQueue) {
-    if !within_limit(async { Ok(queue.is_installed().await) }) {
-        let how =
-            format!("not found; run .ci/install and set {PYTHON} and TINYKV_TEST_NODE_MODULES");
-        return skip(&format!("{queue:?}"), &how);
-    }
-    let report = within_limit(scenario::jobs(binary(), queue, 200, 2));
-    println!("{report:?}");
-    assert_eq!((report.jobs, report.splits, report.kills), (200, 1, 2));
 }

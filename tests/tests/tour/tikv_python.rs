@@ -3,7 +3,8 @@
 
 use std::process::Command;
 
-use super::{PYTHON, assert_success, cluster, skip};
+use tinykv_cluster::fixtures::{PYTHON, assert_success, split_cluster};
+use tinykv_cluster::skip;
 
 #[test]
 fn python_client_calls_work_across_regions() {
@@ -31,7 +32,7 @@ fn run(package: &str, module: &str, script: &str) {
         }
         Err(error) => return skip(package, &format!("{python}: {error}")),
     }
-    let cluster = cluster();
+    let cluster = split_cluster(crate::binary());
     let script = format!("{}/tests/foreign/{script}", env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(&python)
         .arg(script)

@@ -1,7 +1,7 @@
 //! The Rust client's streams, caches, blocking watchers and examples, on a real cluster.
 
 #[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
-#[path = "../../client/examples/watch.rs"]
+#[path = "../../../client/examples/watch.rs"]
 mod watch_example;
 
 use std::error::Error;

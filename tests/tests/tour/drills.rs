@@ -3,13 +3,26 @@
 use std::fmt::Write;
 use std::process::Command;
 
-use super::{await_cut, cluster};
+use tinykv_cluster::fixtures::await_cut;
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, scenario};
+
+use crate::{TIME_LIMIT, binary, within_limit};
 
 const PAGE: &str = include_str!("../../../docs/disasters.md");
 
-#[tokio::test]
-async fn the_drills_of_the_page_work() {
-    let mut sites = [cluster(1).await, cluster(1).await];
+/// Starts one store with several regions.
+fn site() -> Cluster {
+    within_limit(async {
+        let cluster = scenario::start(Cluster::new(binary(), 1, 1).expect("a plan")).await?;
+        split(&cluster.placements(), &["k1", "k2", "k3", "k4"], TIME_LIMIT).await?;
+        Ok(cluster)
+    })
+}
+
+#[test]
+fn the_drills_of_the_page_work() {
+    let mut sites = [site(), site()];
     let dir = tempfile::tempdir().expect("a directory");
     let page = PAGE.replace("s3://dr", &format!("file://{}", dir.path().display()));
     let (mut primary, mut variables, mut output, mut checked) =
@@ -35,7 +48,7 @@ async fn the_drills_of_the_page_work() {
             .expect("written");
             let ran = Command::new("bash")
                 .args(["-c", &script])
-                .arg(crate::binary())
+                .arg(binary())
                 .output()
                 .expect("it runs");
             assert!(

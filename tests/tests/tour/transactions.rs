@@ -12,7 +12,7 @@ mod reads;
 mod serializable;
 
 #[expect(dead_code, unreachable_pub, reason = "it is a program of its own")]
-#[path = "../../client/examples/transactions.rs"]
+#[path = "../../../client/examples/transactions.rs"]
 mod example;
 
 use std::time::Duration;
