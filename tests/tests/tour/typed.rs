@@ -24,7 +24,7 @@ fn commands(page: &str) -> Vec<(String, String)> {
 /// Plans a cluster like a playground's, but on free ports. Its directory stands in for the clone.
 fn planned() -> Cluster {
     let cluster = Cluster::new(crate::binary(), 1, STORES).expect("a plan");
-    let programs = cluster.log_dir().join("target/release");
+    let programs = cluster.log_dir().join("target/debug");
     std::fs::create_dir_all(&programs).expect("a directory");
     std::os::unix::fs::symlink(cluster.binary(), programs.join("tinykv-ctl")).expect("a link");
     cluster
@@ -34,7 +34,7 @@ fn planned() -> Cluster {
 fn run(cluster: &Cluster, line: &str, shown: &str) {
     let output = Command::new("timeout")
         .args(["120", "sh", "-c"])
-        .arg(format!("export PATH=$PWD/target/release:$PATH; {line}"))
+        .arg(format!("export PATH=$PWD/target/debug:$PATH; {line}"))
         .current_dir(cluster.log_dir())
         .env("XDG_CONFIG_HOME", cluster.log_dir())
         .env("TINYKV_PLACEMENT", cluster.placements().join(","))
