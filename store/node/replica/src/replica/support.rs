@@ -135,9 +135,16 @@ impl<S: StateMachine> Replica<S> {
         epoch: SupportEpoch,
         hold_until: Duration,
         silence: Duration,
-        tick: Duration,
+        run: &Run<'_, S::Reply>,
     ) -> bool {
-        let ticks = silence.min(HOLD_MAX).as_micros() / tick.as_micros().max(1);
+        // A store stops its requests while all its leaders hibernate, so an epoch can expire just after one
+        // of them has woken. A running vote hold shows that the leader itself is not silent (A4).
+        let silence = if self.raft.vote_hold_until() > run.now {
+            Duration::ZERO
+        } else {
+            silence.min(HOLD_MAX)
+        };
+        let ticks = silence.as_micros() / run.config.tick.as_micros().max(1);
         self.raft
             .on_support_withdrawn(epoch, hold_until, u32::try_from(ticks).unwrap_or(u32::MAX))
     }

@@ -204,9 +204,8 @@ impl<S: StateMachine> Shard<S> {
                 hold_until,
                 silence,
             } => {
-                let tick = run.config.tick;
                 self.replicas
-                    .touch_where(|it| it.on_support_withdrawn(epoch, hold_until, silence, tick));
+                    .touch_where(|it| it.on_support_withdrawn(epoch, hold_until, silence, run));
             }
             SupportChange::Lost => self.replicas.touch_where(|it| it.on_support_lost(store)),
         }

@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{
     Append, AppendOutcome, AppendReply, EntryId, GroupId, HeartbeatRound, LogIndex, Message,
-    MessageBody, PeerId, Seq, Snapshot, SnapshotMetadata, Term, VoteKind, VoteRequest,
+    MessageBody, PeerId, Seq, Snapshot, SnapshotMetadata, SupportEpoch, Term, VoteKind,
+    VoteRequest,
 };
 use tinykv_replica::{
     AdminAction, AdminRequest, BirthParams, Command, DropReason, Effects, Event, FIRST_ENTRY,
     InstallError, KeyRange, Lookup, Peer, PeerBody, PeerMessage, Proposal, ReadError, Reader,
     ReceivedSnapshot, Region, RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig,
-    SnapshotHandle, SplitIds, StoreId, WaiterId,
+    SnapshotHandle, SplitIds, StoreId, SupportChange, WaiterId,
 };
 use tinykv_wal::Record;
 
@@ -229,6 +230,56 @@ fn a_snapshot_names_the_last_entry_of_a_run_that_resumes_after_a_split() {
     let status = single.shard.status(GROUP).expect("it lives here");
     assert_eq!(status.applied, status.raft.last);
     assert_eq!(effects.snapshot_sends[0].metadata.last, status.applied);
+}
+
+/// Returns the ticks after which a follower campaigns, if its store withdraws its support `delay` after
+/// the leader's last heartbeat. The leader's store has then been silent for nine ticks.
+fn ticks_until_campaign(delay: Duration) -> usize {
+    const TICK: Duration = Duration::from_millis(50);
+    let leader = Peer::voter(PeerId(2), StoreId(2));
+    let epoch = SupportEpoch(1);
+    let mut single = Single::new();
+    single.run(Event::Create(BirthParams {
+        peer: HERE,
+        state: state(&[HERE, leader, Peer::voter(PeerId(3), StoreId(3))]),
+    }));
+    single.now += Duration::from_secs(1);
+    single.run(Event::Support(leader.store, SupportChange::Given(epoch)));
+    let heartbeat = MessageBody::Append(Append {
+        previous: FIRST_ENTRY,
+        entries: Vec::new(),
+        commit: FIRST_ENTRY.index,
+        round: HeartbeatRound {
+            seq: Seq(1),
+            vote_hold: 4 * TICK,
+        },
+    });
+    let heartbeat = message(leader, RegionEpoch::FIRST, raft(leader, 3, heartbeat));
+    single.run(Event::Message(heartbeat));
+
+    single.now += delay;
+    let withdrawal = SupportChange::Withdrawn {
+        epoch,
+        hold_until: single.now,
+        silence: 9 * TICK,
+    };
+    single.run(Event::Support(leader.store, withdrawal));
+    let is_vote_request = |it: &PeerMessage| match &it.body {
+        PeerBody::Raft(raft) => matches!(raft.body, MessageBody::VoteRequest(_)),
+        _ => false,
+    };
+    let campaign = (1..=20).find(|_| {
+        single.now += TICK;
+        single.run(Event::Tick).messages.iter().any(is_vote_request)
+    });
+    campaign.expect("it campaigns within its longest timeout")
+}
+
+#[test]
+fn the_silence_of_a_store_does_not_count_against_a_leader_that_has_just_woken() {
+    let after_silence = ticks_until_campaign(Duration::from_millis(450));
+    let after_heartbeat = ticks_until_campaign(Duration::from_millis(10));
+    assert_eq!(after_heartbeat, after_silence + 9);
 }
 
 /// A learner-to-be whose snapshot is being installed.
