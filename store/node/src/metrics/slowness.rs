@@ -24,6 +24,9 @@ const STUCK_LATENCY: Duration = Duration::from_secs(3);
 const RISE_WEIGHT: f64 = 0.5;
 const DECAY_WEIGHT: f64 = 0.2;
 
+/// The number of slow syncs that the percentile since the start always ignores.
+const SYNC_OUTLIERS: u64 = 5;
+
 /// Number of power-of-two buckets of microseconds. The last one is open-ended and includes all
 /// latencies of half an hour or more.
 const BUCKETS: usize = 32;
@@ -80,9 +83,12 @@ impl Latencies {
         self.syncs.count(latency);
     }
 
-    /// Returns the 99th percentile latency of all syncs so far.
+    /// Returns the 99th percentile latency of all syncs so far. Among few syncs that would be the
+    /// slowest, so some outliers are ignored, but at most half of the syncs.
     pub(crate) fn sync_p99(&self) -> Duration {
-        percentile_99(&self.syncs.counts())
+        let counts = self.syncs.counts();
+        let all: u64 = counts.iter().sum();
+        slowest_except(&counts, (all / 100).max(SYNC_OUTLIERS.min(all / 2)))
     }
 }
 
@@ -132,12 +138,15 @@ fn take_delta(before: &mut [u64; BUCKETS], counts: [u64; BUCKETS]) -> [u64; BUCK
 
 /// Returns the 99th percentile, rounded up to a power of two, or zero if there are no samples.
 fn percentile_99(counts: &[u64; BUCKETS]) -> Duration {
-    let all: u64 = counts.iter().sum();
-    let above = all / 100;
+    slowest_except(counts, counts.iter().sum::<u64>() / 100)
+}
+
+/// Returns the upper bound of all samples but the slowest `outliers`.
+fn slowest_except(counts: &[u64; BUCKETS], outliers: u64) -> Duration {
     let mut seen = 0;
     for (at, count) in counts.iter().enumerate().rev() {
         seen += count;
-        if seen > above {
+        if seen > outliers {
             return upper_bound(at);
         }
     }
@@ -172,6 +181,19 @@ mod tests {
             score = slowness.update(&latencies, Duration::ZERO);
         }
         score
+    }
+
+    #[test]
+    fn a_few_slow_syncs_of_a_new_process_are_not_its_p99() {
+        let is_slow = |fast: u32, slow: u32| {
+            let latencies = Latencies::default();
+            (0..fast).for_each(|_| latencies.on_sync_ended(MS));
+            (0..slow).for_each(|_| latencies.on_sync_ended(200 * MS));
+            latencies.sync_p99() >= 200 * MS
+        };
+        assert!(!is_slow(40, 5) && is_slow(40, 6));
+        assert!(is_slow(0, 1) && is_slow(1, 3));
+        assert!(!is_slow(990, 10) && is_slow(989, 11));
     }
 
     #[test]
