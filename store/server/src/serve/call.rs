@@ -170,7 +170,7 @@ pub(super) fn call_guard<C: Call>(
         id,
         region,
         begun,
-        failure: Some("the client has hung up"),
+        failure: Some("the caller has stopped waiting"),
     })
 }
 
