@@ -16,6 +16,10 @@ use super::*;
 const VALUE_BYTES: usize = 3_000_000;
 const MBIT_PER_S: u64 = 2;
 
+/// The words of a Redis command that changes nothing. They extend the time limit of the transaction's first
+/// attempt from 3.5 to 11.5 s. Otherwise that limit, and not a new leader, would roll the attempt back.
+const PADDING_WORDS: usize = 80_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Coordinator {
     Batches,
@@ -159,9 +163,12 @@ impl Transaction {
         let set = command(&[b"SET", self.key.as_bytes(), &self.value]);
         connection.send(&set).expect("sent");
         connection.read().expect("queued");
+        let mut padding = vec!["SREM", "absent"];
+        padding.resize(PADDING_WORDS, "member");
+        connection.call(&padding).expect("queued");
         assert_eq!(
             connection.call(&["EXEC"]).expect("an answer"),
-            Answer::Array(vec![Answer::Integer(1), Answer::ok()])
+            Answer::Array(vec![Answer::Integer(1), Answer::ok(), Answer::Integer(0)])
         );
         Outcome::Applied
     }
