@@ -359,14 +359,14 @@ impl Env for SimEnv {
     fn create(&self, path: &Path) -> io::Result<FileHandle> {
         let mut machine = self.machine.lock();
         let inode = machine.change(Call::Create, path, |disk| disk.create(path))?;
-        Ok(self.handle(machine.boot, inode, path))
+        Ok(self.handle(&mut machine, inode, path))
     }
 
     fn open(&self, path: &Path) -> io::Result<FileHandle> {
         let mut machine = self.machine.lock();
         machine.begin_call(Call::Open, path)?;
         let inode = machine.disk.find_file(path)?;
-        Ok(self.handle(machine.boot, inode, path))
+        Ok(self.handle(&mut machine, inode, path))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -444,12 +444,13 @@ impl Env for SimEnv {
 }
 
 impl SimEnv {
-    fn handle(&self, life: u64, inode: Inode, path: &Path) -> FileHandle {
+    fn handle(&self, machine: &mut Machine, inode: Inode, path: &Path) -> FileHandle {
         Arc::new(SimFile {
             env: self.clone(),
-            boot: life,
+            boot: machine.boot,
             inode,
             path: path.to_owned(),
+            _token: machine.disk.keep_open(inode),
         })
     }
 }
@@ -460,6 +461,7 @@ struct SimFile {
     boot: u64,
     inode: Inode,
     path: PathBuf,
+    _token: Arc<()>,
 }
 
 impl SimFile {
@@ -477,7 +479,7 @@ impl SimFile {
         let growth = disk
             .file(self.inode, &self.path)?
             .growth_bytes(offset, buf.len());
-        if growth > disk.available() {
+        if growth > 0 && growth > disk.available() {
             return Err(system_error(Call::Write, &self.path, SystemError::DiskFull));
         }
         disk.file_mut(self.inode, &self.path)?.write(buf, offset);

@@ -493,6 +493,7 @@ fn the_store_survives_a_full_disk_at_any_write() {
         }
         drop(store);
         env.crash(CrashMode::DropUnsynced);
+        env.set_capacity(None);
         let store = open(&env);
         for number in 0..acknowledged {
             let found = store.get(&number.to_be_bytes()).expect("get");

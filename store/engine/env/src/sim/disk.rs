@@ -4,9 +4,10 @@
 //! so it is atomic. In every crash mode, a prefix of the pending changes survives, as in a
 //! journalling file system.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
+use std::sync::{Arc, Weak};
 
 use crate::{DirEntry, Prng};
 
@@ -44,6 +45,8 @@ pub(super) struct Disk {
     next: u64,
     /// The unsynced directory changes, oldest first.
     pending: Vec<DirectoryChange>,
+    /// The files that have been opened. A file is open while its token exists.
+    opened: Vec<(Inode, Weak<()>)>,
     /// The capacity for file contents in bytes, or `None` for no limit.
     pub(super) capacity: Option<u64>,
 }
@@ -55,6 +58,7 @@ impl Default for Disk {
             nodes,
             next: 1,
             pending: Vec::new(),
+            opened: Vec::new(),
             capacity: None,
         }
     }
@@ -213,17 +217,30 @@ impl Disk {
         matches!(self.nodes.get(&inode), Some(Node::File(pages)) if pages.may_hold_acked_data())
     }
 
-    /// Returns the free space, in bytes.
+    /// Returns a token that keeps the space of a file in use after its removal.
+    pub(super) fn keep_open(&mut self, inode: Inode) -> Arc<()> {
+        let token = Arc::new(());
+        self.opened.retain(|(_, it)| it.strong_count() > 0);
+        self.opened.push((inode, Arc::downgrade(&token)));
+        token
+    }
+
+    /// Returns the free space, in bytes. A file takes space while it has a name or is open.
     pub(super) fn available(&self) -> u64 {
-        let used = || -> u64 {
-            let size = |node: &Node| match node {
-                Node::File(pages) => pages.allocated_bytes(),
-                Node::Directory(_) => 0,
-            };
-            self.nodes.values().map(size).sum()
+        let Some(capacity) = self.capacity else {
+            return u64::MAX;
         };
-        self.capacity
-            .map_or(u64::MAX, |capacity| capacity.saturating_sub(used()))
+        let open = self.opened.iter().filter(|(_, it)| it.strong_count() > 0);
+        let mut queue = Vec::from_iter(open.map(|(inode, _)| *inode).chain([ROOT]));
+        let (mut counted, mut used) = (BTreeSet::new(), 0);
+        while let Some(inode) = queue.pop() {
+            match self.nodes.get(&inode).filter(|_| counted.insert(inode)) {
+                Some(Node::Directory(directory)) => queue.extend(directory.entries.values()),
+                Some(Node::File(pages)) => used += pages.allocated_bytes(),
+                None => {}
+            }
+        }
+        capacity.saturating_sub(used)
     }
 
     /// Applies a power loss to the disk. `KeepAll`, which models a killed process, changes nothing.

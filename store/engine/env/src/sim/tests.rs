@@ -192,6 +192,19 @@ fn a_full_disk_fails_writes_but_serves_reads() {
 }
 
 #[test]
+fn a_removed_file_returns_its_space_when_it_is_closed() {
+    let env = machine();
+    synced_file(&env, &[1; 4096]);
+    env.set_capacity(Some(4096));
+    let available = || env.available_space(Path::new("d")).expect("space");
+    let file = env.open(Path::new("d/f")).expect("open");
+    env.remove_file(Path::new("d/f")).expect("remove");
+    assert_eq!(available(), 0);
+    drop(file);
+    assert_eq!(available(), 4096);
+}
+
+#[test]
 fn a_directory_lock_is_exclusive_and_released_by_a_crash() {
     let env = machine();
     let lock = env.lock_dir(Path::new("d")).expect("lock");

@@ -276,11 +276,8 @@ fn an_orphan_that_fills_the_disk_is_removed() {
         .and_then(|it| it.write_at(&vec![1; 100_000], 0))
         .expect("written");
     env.set_capacity(Some(100_000));
-    // The simulated disk frees the space of removed files only when power fails.
-    assert!(open().is_err_and(|it| it.is_disk_full()));
+    open().expect("its removal makes room");
     assert!(!shared.exists(&path).expect("a lookup"));
-    env.crash(CrashMode::DropUnsynced);
-    open().expect("there is room");
 }
 
 fn run_until_final(env: &SimEnv, history: &[Step], what: &str) -> Known {
