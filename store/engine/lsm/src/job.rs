@@ -147,7 +147,8 @@ impl Drop for HelperSlot {
     }
 }
 
-/// Plans a flush of all immutable memtables, unless a flush is in progress.
+/// Plans a flush of the oldest immutable memtables, unless a flush is in progress. It takes as many as
+/// fill one table, because a nearly full disk may have no room to write or rewrite a larger one.
 pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
     let mut jobs = inner.jobs.lock();
     let state = inner.state();
@@ -156,7 +157,15 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
     }
     jobs.flushing = true;
     drop(jobs);
-    let memtables = state.immutables.iter().rev().cloned().collect();
+    let mut memtables: Vec<Arc<Memtable>> = Vec::new();
+    let mut bytes = 0;
+    for memtable in state.immutables.iter().rev() {
+        bytes += memtable.bytes();
+        if !memtables.is_empty() && bytes > inner.options.table_weight_max() {
+            break;
+        }
+        memtables.push(Arc::clone(memtable));
+    }
     let claim = FlushClaim {
         inner: inner.clone(),
     };

@@ -130,6 +130,11 @@ impl Default for LsmOptions {
 }
 
 impl LsmOptions {
+    /// Returns the size that no new table exceeds by more than one write, with its large values.
+    pub(crate) fn table_weight_max(&self) -> u64 {
+        self.table_bytes_max.max(self.memtable_bytes_max)
+    }
+
     /// Checks that the options are consistent. The error names the invalid option.
     pub fn validate(&self) -> Result<(), LsmError> {
         let rules: [(bool, &str); 15] = [

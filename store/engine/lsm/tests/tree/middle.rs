@@ -88,7 +88,10 @@ fn the_middle_key_is_found_in_a_memtable() {
 
 #[test]
 fn the_middle_key_is_found_across_all_levels() {
-    let lsm = open(tiny());
+    let lsm = open(LsmOptions {
+        memtable_bytes_max: 1 << 20,
+        ..tiny()
+    });
     for round in 0..4 {
         fill(&lsm, 0..2000, round);
         lsm.flush().expect("flush");

@@ -56,7 +56,12 @@ fn amplification_reflects_bytes_written_and_stored() {
 
 #[test]
 fn filters_prevent_nearly_all_needless_lookups() {
-    let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), tiny()).expect("open");
+    // One table holds all keys, so that none falls between two.
+    let options = LsmOptions {
+        memtable_bytes_max: 1 << 20,
+        ..tiny()
+    };
+    let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), options).expect("open");
     for number in 0..400 {
         put(&lsm, &format!("k{number:03}"), b"value");
     }

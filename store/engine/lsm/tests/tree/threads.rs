@@ -217,6 +217,7 @@ fn tables(lsm: &Lsm, env: &dyn Env) -> (usize, usize) {
 fn a_large_compaction_is_done_in_parts() {
     let options = LsmOptions {
         levels: 2,
+        memtable_bytes_max: 64 << 10,
         compactions_max: 8,
         compaction_parts_max: 8,
         ..tiny()
@@ -268,6 +269,7 @@ fn a_large_compaction_is_done_in_parts() {
 fn a_compaction_with_a_failed_part_leaves_no_output() {
     let options = LsmOptions {
         levels: 2,
+        memtable_bytes_max: 64 << 10,
         compaction_parts_max: 8,
         ..tiny()
     };
