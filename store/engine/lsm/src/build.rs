@@ -11,6 +11,7 @@
 mod cuts;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tinykv_mutants::{Mutant, planted};
 
@@ -22,7 +23,7 @@ use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::values::{self, Reference, ValueWriter};
 use crate::version::{FileMeta, TableFile, table_path};
-use crate::{CompactionFilter, LsmError};
+use crate::{CompactionFilter, LsmError, space};
 use cuts::Cut;
 
 pub(crate) use cuts::Alignment;
@@ -30,10 +31,6 @@ pub use cuts::Boundaries;
 
 /// Bytes written between two progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 << 10;
-
-/// A job moves values of this many times their table's size, or a full table's if that is more. One
-/// table may refer to many GiB, and moving all at once would stall writes.
-const MOVED_FACTOR: u64 = 8;
 
 /// The knowledge about a key in the tables that are not being merged.
 pub(crate) enum OtherTables<'a> {
@@ -50,8 +47,12 @@ pub(crate) struct OutputOptions<'a> {
     pub(crate) settings: TableSettings,
     /// A lower bound of their largest sequence number. It keeps a rewritten table's place in level 0.
     pub(crate) largest_sequence_min: u64,
-    /// Size at which a new table is started, in bytes. Tables are always split between two keys.
+    /// Size at which a new table is started, in bytes, including the values to which it refers. Tables
+    /// are always split between two keys.
     pub(crate) bytes_max: u64,
+    /// The bytes of large values that may be moved to new files. A table of an earlier release may refer
+    /// to many GiB, and moving all at once would stall writes.
+    pub(crate) moved_bytes_max: u64,
     pub(crate) alignment: Alignment<'a>,
     /// The range tombstones to apply to the entries.
     pub(crate) covering: &'a Fragments,
@@ -85,6 +86,7 @@ pub(crate) fn build_tables(
         created: Vec::new(),
         finished: Vec::new(),
         moved_bytes: 0,
+        has_room: None,
         unreported_bytes: 0,
         on_progress: wrote,
     };
@@ -122,6 +124,8 @@ struct Builder<'a> {
     values: ValueWriter<'a>,
     /// Bytes of the values that were moved out of their files.
     moved_bytes: u64,
+    /// Whether the disk has room to move scattered values. It is measured once for each table.
+    has_room: Option<bool>,
     /// The user key at which the last table ended; initially the start of the output range.
     table_start: Option<Vec<u8>>,
     /// Numbers of all files created.
@@ -210,12 +214,7 @@ impl Builder<'_> {
         others: &mut OtherTables<'_>,
     ) -> Result<(), LsmError> {
         let (user, (reference, at)) = (key::user_key(internal), values::locate(table, encoded)?);
-        let options = &self.inner.options;
-        let budget = options
-            .table_bytes_max
-            .max(MOVED_FACTOR * table.meta().size);
-        let may_move = self.moved_bytes < budget || table.values[at].damage.gaps().is_some();
-        if !(may_move && table.values[at].is_vacated(options))
+        if !self.moves_values(table, at)
             && self
                 .output
                 .filter
@@ -249,6 +248,25 @@ impl Builder<'_> {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns whether the values that `table` has in its value file `at` go to a new file.
+    fn moves_values(&mut self, table: &TableFile, at: usize) -> bool {
+        let file = &table.values[at];
+        if file.damage.gaps().is_some() {
+            return true;
+        }
+        if self.moved_bytes >= self.output.moved_bytes_max {
+            return false;
+        }
+
+        // A compaction's estimate includes the values of collected files. Other moves free nothing until
+        // all users of the file have made them, so they take only space that nothing else needs.
+        file.is_collected.load(Ordering::Relaxed)
+            || table.has_scattered_values(at, &self.inner.options)
+                && *self
+                    .has_room
+                    .get_or_insert_with(|| space::is_ample(self.inner))
     }
 
     fn add_if_needed(
@@ -294,10 +312,11 @@ impl Builder<'_> {
     }
 
     fn add(&mut self, internal: &[u8], value: Value<'_>) -> Result<(), LsmError> {
+        let used_bytes = self.values.used_bytes();
         let mut full = |writer: &TableWriter| {
             self.cut.is_due(
                 self.output.alignment,
-                (writer.size(), self.output.bytes_max),
+                (writer.size() + used_bytes, self.output.bytes_max),
                 key::user_key(writer.last_key()),
                 key::user_key(internal),
             )
@@ -311,6 +330,7 @@ impl Builder<'_> {
             self.finish(number, writer, &tombstones)?;
             self.table_start = Some(user);
             self.cut = Cut::default();
+            self.has_room = None;
         }
         if self.open.is_none() {
             self.open = Some(self.take_or_create_writer()?);

@@ -82,6 +82,7 @@ pub(crate) fn run(
         largest_sequence_min: 0,
         settings: TableSettings::new(&inner.options, false),
         bytes_max: u64::MAX,
+        moved_bytes_max: 0,
         alignment: Alignment::None,
         covering: &tombstones,
         kept: &covered.kept,

@@ -33,8 +33,6 @@ const SHARE_OF_NEW_VALUES: f64 = 1.0 / 4.0;
 const SHARE_OF_OLD: f64 = 1.0 / 5.0;
 /// The share at which a table is rewritten on a full disk.
 const SHARE_MIN: f64 = 1.0 / 16.0;
-/// A disk counts as full when this many full-size tables do not fit.
-const LOW_SPACE_TABLES: u64 = 4;
 /// A memtable below `1 / MEMTABLE_DIVISOR` of the full size is not flushed for its own garbage.
 const MEMTABLE_DIVISOR: u64 = 64;
 
@@ -68,7 +66,7 @@ impl Tolerance {
     /// Creates the rule for a disk on which compactions may write `room` bytes.
     pub(crate) fn new(version: &Version, options: &LsmOptions, room: u64) -> Tolerance {
         let stored = version.bytes();
-        let spare = room.saturating_sub(options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES));
+        let spare = room.saturating_sub(space::low_bytes(options));
         Tolerance {
             share_max: (spare as f64 / stored.max(1) as f64).max(SHARE_MIN),
         }

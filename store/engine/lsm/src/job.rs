@@ -95,6 +95,11 @@ impl Jobs {
         self.busy.len() + self.helpers
     }
 
+    /// Returns the estimated output of the compactions in progress, in bytes.
+    pub(crate) fn output_bytes(&self) -> u64 {
+        self.busy.values().map(|busy| busy.output_bytes).sum()
+    }
+
     pub(crate) fn claim(&mut self, inner: &Arc<Inner>, busy: Reservation) -> RangeClaim {
         self.next_claim += 1;
         self.busy.insert(self.next_claim, busy);
@@ -322,8 +327,7 @@ fn claim_compaction(
         .iter()
         .copied()
         .fold(state.oldest_unflushed_sequence(), u64::min);
-    let in_progress: u64 = jobs.busy.values().map(|busy| busy.output_bytes).sum();
-    let room = room.saturating_sub(in_progress);
+    let room = room.saturating_sub(jobs.output_bytes());
     let choice = pick(inner, &version, &jobs.reservations(), room, pending_from)?;
     let claim = jobs.claim(inner, choice.reservation());
     let compaction = Arc::new(Compaction::new(choice, version, claim));

@@ -66,7 +66,8 @@ pub struct LsmOptions {
     /// Ratio between the target sizes of adjacent levels. The ratio of the last two is at least 8, and all
     /// ratios grow if there are too few levels.
     pub level_multiplier: u64,
-    /// Size on disk at which a compaction starts a new table, in bytes.
+    /// Size on disk at which a compaction starts a new table, in bytes. It includes the large values to
+    /// which the table refers.
     pub table_bytes_max: u64,
     /// Number of level 0 tables that triggers a compaction.
     pub l0_compaction_files: usize,

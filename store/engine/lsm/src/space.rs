@@ -9,11 +9,14 @@ use std::time::Duration;
 
 use tinykv_sync::Mutex;
 
+use crate::LsmOptions;
 use crate::snapshot::SuperVersion;
 use crate::tree::Inner;
 
 /// Space equal to `1 / SLACK_DIVISOR` of a memtable is reserved for the log and the MANIFEST.
 const SLACK_DIVISOR: u64 = 4;
+/// A disk counts as nearly full when this many full-size tables do not fit.
+const LOW_SPACE_TABLES: u64 = 4;
 /// Initial backoff for compactions at least as large as one that ran out of space.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum backoff after repeatedly running out of space.
@@ -86,6 +89,18 @@ pub(crate) fn available_bytes(inner: &Inner) -> u64 {
     let context = &inner.context;
     let available = context.env.available_space(&context.dir);
     available.unwrap_or(u64::MAX)
+}
+
+/// Returns the room below which a disk counts as nearly full.
+pub(crate) fn low_bytes(options: &LsmOptions) -> u64 {
+    options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES)
+}
+
+/// Returns whether the disk will not be nearly full even when the compactions in progress have written
+/// all their output.
+pub(crate) fn is_ample(inner: &Inner) -> bool {
+    let promised = inner.jobs.lock().output_bytes();
+    compaction_budget(inner).saturating_sub(promised) >= low_bytes(&inner.options)
 }
 
 /// Returns the bytes that a compaction may write, without subtracting the compactions in progress.

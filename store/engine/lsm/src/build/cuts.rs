@@ -90,12 +90,13 @@ impl Cut {
     ) -> Option<(u64, u64)> {
         let find = |key| tables.partition_point(|it| it.meta().range.ends_before(key));
         let (index, start) = *self.below.get_or_insert_with(|| (find(last), 0));
-        let table = tables.get(index)?.meta();
-        if !table.range.ends_before(next) {
+        let table = tables.get(index)?;
+        let range = &table.meta().range;
+        if !range.ends_before(next) {
             return None;
         }
         self.below = Some((find(next), bytes));
-        let sizes = (table.size, bytes.saturating_sub(start));
-        table.range.contains(last).then_some(sizes)
+        let sizes = (table.weight(), bytes.saturating_sub(start));
+        range.contains(last).then_some(sizes)
     }
 }

@@ -345,6 +345,8 @@ impl Compaction {
                 0 => u64::MAX,
                 _ => inner.options.table_bytes_max,
             },
+            moved_bytes_max: (plan.inputs.len() as u64)
+                .saturating_mul(inner.options.table_weight_max()),
             alignment: self.alignment(inner),
             covering: &plan.tombstones,
             kept: &plan.kept,

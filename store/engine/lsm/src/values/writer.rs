@@ -18,6 +18,7 @@ pub(crate) struct ValueWriter<'a> {
     bytes_min: usize,
     open: Option<(ValueUse, TableWriter)>,
     uses: BTreeMap<u64, (ValueUse, Arc<TableFile>)>,
+    used_bytes: u64,
 }
 
 impl<'a> ValueWriter<'a> {
@@ -27,7 +28,13 @@ impl<'a> ValueWriter<'a> {
             bytes_min: inner.values.bytes_min.load(Ordering::Relaxed),
             open: None,
             uses: BTreeMap::new(),
+            used_bytes: 0,
         }
+    }
+
+    /// Returns the size of the values to which the current table refers.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.used_bytes
     }
 
     /// Stores a large value and returns its reference, or returns `None` if the value stays in the
@@ -83,6 +90,7 @@ impl<'a> ValueWriter<'a> {
             header,
         };
         used.used_bytes += u64::from(reference.stored);
+        self.used_bytes += u64::from(reference.stored);
         if writer.size() >= options.table_bytes_max {
             self.finish_file()?;
         }
@@ -105,6 +113,7 @@ impl<'a> ValueWriter<'a> {
             .or_insert_with(unused)
             .0
             .used_bytes += u64::from(reference.stored);
+        self.used_bytes += u64::from(reference.stored);
     }
 
     /// Syncs the current table's value files, and returns its uses and their files.
@@ -112,6 +121,7 @@ impl<'a> ValueWriter<'a> {
         &mut self,
     ) -> Result<(Vec<ValueUse>, Vec<Arc<TableFile>>), LsmError> {
         self.finish_file()?;
+        self.used_bytes = 0;
         Ok(std::mem::take(&mut self.uses).into_values().unzip())
     }
 

@@ -20,6 +20,10 @@ use crate::{LsmError, LsmOptions};
 /// A table is small if it is below `1 / SMALL_TABLE_DIVISOR` of the full table size.
 const SMALL_TABLE_DIVISOR: u64 = 64;
 
+/// The number of value files to which a table may refer before its values count as scattered. Each use
+/// takes memory and space in the MANIFEST.
+const USES_MAX: u64 = 128;
+
 /// Returns the path of the table with this file number.
 pub(crate) fn table_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:08}.sst"))
@@ -210,11 +214,12 @@ impl TableFile {
         values.chain([&self.meta])
     }
 
-    /// Returns whether compactions move the values out of this value file. Small files are merged.
-    pub(crate) fn is_vacated(&self, options: &LsmOptions) -> bool {
-        self.is_collected.load(Ordering::Relaxed)
-            || self.meta.size < options.table_bytes_max / SMALL_TABLE_DIVISOR
-            || self.damage.gaps().is_some()
+    /// Returns whether the table's values in its value file `at` should be stored with their neighbours:
+    /// the file is small, or it is one of too many that hold a small part each.
+    pub(crate) fn has_scattered_values(&self, at: usize, options: &LsmOptions) -> bool {
+        let uses = &self.meta.values;
+        uses[at].size < options.table_bytes_max / SMALL_TABLE_DIVISOR
+            || uses.len() as u64 > USES_MAX && uses[at].used_bytes < self.weight / USES_MAX
     }
 
     /// Returns the size of the table's values in files that are being collected.
