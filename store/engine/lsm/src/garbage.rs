@@ -38,7 +38,8 @@ const MEMTABLE_DIVISOR: u64 = 64;
 
 /// The rule that selects tables for a rewrite. It tolerates no more garbage than there is free space.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tolerance {
+pub(crate) struct Tolerance<'a> {
+    options: &'a LsmOptions,
     share_max: f64,
 }
 
@@ -62,12 +63,13 @@ pub struct DueSpan {
     pub bounds: [Bytes; 2],
 }
 
-impl Tolerance {
+impl<'a> Tolerance<'a> {
     /// Creates the rule for a disk on which compactions may write `room` bytes.
-    pub(crate) fn new(version: &Version, options: &LsmOptions, room: u64) -> Tolerance {
+    pub(crate) fn new(version: &Version, options: &'a LsmOptions, room: u64) -> Tolerance<'a> {
         let stored = version.bytes();
         let spare = room.saturating_sub(space::low_bytes(options));
         Tolerance {
+            options,
             share_max: (spare as f64 / stored.max(1) as f64).max(SHARE_MIN),
         }
     }
@@ -94,7 +96,7 @@ impl Tolerance {
         } else {
             SHARE_OF_NEW
         };
-        file.samples.share(states) >= usual.min(self.share_max)
+        file.share_in(states, self.options) >= usual.min(self.share_max)
     }
 }
 

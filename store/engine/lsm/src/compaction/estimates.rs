@@ -39,13 +39,17 @@ fn frees_enough(
     {
         return Ok(true);
     }
-    let (mut freed, mut touched) = (0, BTreeMap::new());
+
+    // A compaction frees large values too, but writes only their references.
+    let (mut freed, mut unwritten, mut touched) = (0, 0, BTreeMap::new());
     for range in file.table()?.tombstones().iter() {
         for (_, other) in version.files_in(&range.start, &range.end) {
             let meta = other.meta();
-            touched.insert(meta.number, other.weight());
+            touched.insert(meta.number, meta.size);
             if meta.smallest_sequence < file.meta().largest_sequence {
-                freed += extent::size_inside(other, &range.start, &range.end);
+                let inside = extent::size_inside(other, &range.start, &range.end);
+                freed += inside;
+                unwritten += (inside as f64 * meta.size as f64 / other.weight() as f64) as u64;
             }
         }
     }
@@ -56,14 +60,16 @@ fn frees_enough(
         } else {
             std::slice::from_ref(file)
         };
-        touched.extend(upper.iter().map(|it| (it.meta().number, it.weight())));
+        let size = |it: &TableFile| (it.meta().number, it.meta().size);
+        touched.extend(upper.iter().map(|it| size(it)));
         if let Some(next) =
             (level + 1..version.level_count()).find(|it| !version.level(*it).is_empty())
         {
-            touched.extend(touched_by(upper, version, next, u64::MAX)?);
+            let lower = touched_by(upper, version, next, u64::MAX)?;
+            touched.extend(lower.into_values().map(size));
         }
     }
-    let written = touched.values().sum::<u64>().saturating_sub(freed);
+    let written = touched.values().sum::<u64>().saturating_sub(unwritten);
     Ok(written <= small_bytes_max(options).max(freed / FREED_DIVISOR))
 }
 
@@ -80,18 +86,19 @@ fn append_cost(version: &Version, options: &LsmOptions) -> Option<u64> {
     let cost = touched_by(version.level(0), version, last, newest.bytes)
         .ok()?
         .values()
+        .map(|it| it.weight())
         .sum();
     (cost <= newest.bytes).then_some(cost)
 }
 
-/// Returns the numbers and sizes of the tables of a sorted level into whose range a key of `upper`
-/// falls. Stops once they exceed `bytes_max`.
-fn touched_by(
+/// Returns the tables of a sorted level into whose range a key of `upper` falls, by number. Stops once
+/// they exceed `bytes_max`.
+fn touched_by<'a>(
     upper: &[Arc<TableFile>],
-    version: &Version,
+    version: &'a Version,
     level: usize,
     bytes_max: u64,
-) -> Result<BTreeMap<u64, u64>, LsmError> {
+) -> Result<BTreeMap<u64, &'a TableFile>, LsmError> {
     let (mut touched, mut bytes) = (BTreeMap::new(), 0);
     for file in upper {
         let mut keys = TableIter::new(file.table()?, ReadPolicy::ReadOnce);
@@ -105,7 +112,7 @@ fn touched_by(
                 break;
             }
             let user = key::user_key(keys.key());
-            if meta.range.contains(user) && touched.insert(meta.number, next.weight()).is_none() {
+            if meta.range.contains(user) && touched.insert(meta.number, &**next).is_none() {
                 bytes += next.weight();
             }
             rest = &later[later.partition_point(|it| it.meta().range.ends_before(user))..];

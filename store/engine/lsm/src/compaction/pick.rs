@@ -395,7 +395,7 @@ pub(crate) fn pick_matching(
 pub(crate) fn pick_garbage(
     version: &Version,
     candidates: &[Arc<TableFile>],
-    tolerance: Tolerance,
+    tolerance: Tolerance<'_>,
     busy: &[&Reservation],
     room: u64,
 ) -> Option<CompactionTask> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use tinykv_sync::Mutex;
 
 use super::State;
+use crate::LsmOptions;
 use crate::version::TableFile;
 
 /// The current tables that have dead entries. Its lock is a leaf lock.
@@ -32,10 +33,10 @@ struct Finding {
 
 impl Ledger {
     /// Records the state of a table's samples, or forgets an obsolete table.
-    pub(crate) fn record(&self, file: &Arc<TableFile>) {
+    pub(crate) fn record(&self, file: &Arc<TableFile>, options: &LsmOptions) {
         let new = Finding {
             file: Arc::downgrade(file),
-            garbage_percent: percent(file.samples.share(&[State::Garbage])),
+            garbage_percent: percent(file.share_in(&[State::Garbage], options)),
             dead_bytes: file.bytes_in(&State::DEAD),
             deleted_bytes: file.bytes_in(&[State::Deleted]),
         };

@@ -85,12 +85,12 @@ impl Survey {
             let deleted = file.samples.share(&[State::Deleted]);
             // A damaged table reports itself. After any error, the next pass tries again.
             cost += samples::update(inner, &tree, &file, now).unwrap_or(ROUND_BYTES / 8);
-            self.ledger.record(&file);
+            self.ledger.record(&file, &inner.options);
             if file.samples.share(&[State::Deleted]) > deleted {
                 reclaim::on_delete(inner, &tree.active);
             }
-            pass.awaits_age |=
-                !file.samples.is_old() && file.samples.share(&[State::Garbage]) >= SHARE_OF_OLD;
+            pass.awaits_age |= !file.samples.is_old()
+                && file.share_in(&[State::Garbage], &inner.options) >= SHARE_OF_OLD;
         }
         pass.next_round_at = now + INTERVAL * (cost / ROUND_BYTES).max(1) as u32;
         *self.pass.lock() = Some(pass);

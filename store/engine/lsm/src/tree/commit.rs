@@ -62,7 +62,7 @@ impl Inner {
         self.values.on_edit(new, &gone, self.context.env.now());
         for file in gone {
             file.mark_obsolete();
-            self.survey.ledger.record(&file);
+            self.survey.ledger.record(&file, &self.options);
         }
 
         // Replace the flushed memtables by their tables in one step, so that a reader finds every key

@@ -2,7 +2,8 @@
 //!
 //! A *round* marks the emptiest files. Every compaction moves the values that it meets out of
 //! marked files, and the tables that still refer to one are rewritten. A round takes many files,
-//! because it may rewrite all references.
+//! because it may rewrite all references. It begins when all files together have too much garbage, or
+//! when single files free much more than it costs to empty them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use crate::version::TableFile;
 
 /// A round collects `1 / ROUND_DIVISOR` of the garbage.
 const ROUND_DIVISOR: u64 = 4;
+/// A file is collected by itself if that frees this many times the bytes that it writes.
+const GAIN_MIN: u64 = 2;
 
 /// The value files of the current version.
 #[derive(Debug)]
@@ -30,6 +33,8 @@ struct State {
     files: BTreeMap<u64, Usage>,
     /// The files of the current round.
     marked: BTreeSet<u64>,
+    /// The files that are worth collecting by themselves.
+    nearly_empty: BTreeSet<u64>,
     total_bytes: u64,
     live_bytes: u64,
     /// The time of the last edit that added to the live bytes.
@@ -41,6 +46,8 @@ struct Usage {
     file: Arc<TableFile>,
     total_bytes: u64,
     live_bytes: u64,
+    /// The size of the tables that refer to the file, without their values.
+    referrer_bytes: u64,
 }
 
 impl ValueFiles {
@@ -60,32 +67,8 @@ impl ValueFiles {
     ) {
         let state = &mut *self.state.lock();
         let live_before = state.live_bytes;
-        for (used, file) in new.flat_map(|it| it.meta().values.iter().zip(&it.values)) {
-            let usage = state.files.entry(used.number).or_insert_with(|| {
-                state.total_bytes += used.total_bytes;
-                Usage {
-                    file: Arc::clone(file),
-                    total_bytes: used.total_bytes,
-                    live_bytes: 0,
-                }
-            });
-            usage.live_bytes += used.used_bytes;
-            state.live_bytes += used.used_bytes;
-        }
-        for used in removed.iter().flat_map(|it| it.meta().values.iter()) {
-            let usage = state
-                .files
-                .get_mut(&used.number)
-                .expect("a table's uses were counted");
-            usage.live_bytes -= used.used_bytes;
-            state.live_bytes -= used.used_bytes;
-            if usage.live_bytes == 0 {
-                usage.file.mark_obsolete();
-                state.total_bytes -= usage.total_bytes;
-                state.files.remove(&used.number);
-                state.marked.remove(&used.number);
-            }
-        }
+        new.for_each(|table| state.add_uses(table));
+        removed.iter().for_each(|table| state.remove_uses(table));
         if removed.is_empty() && state.live_bytes > live_before {
             state.grown_at = now;
         }
@@ -106,47 +89,20 @@ impl ValueFiles {
 
     /// Begins a round if one is due, and returns whether one is in progress. Its files have at
     /// most `room` live bytes.
-    pub(crate) fn plan_round(&self, tolerance: Tolerance, room: u64, now: Duration) -> bool {
+    pub(crate) fn plan_round(&self, tolerance: Tolerance<'_>, room: u64, now: Duration) -> bool {
         let state = &mut *self.state.lock();
-        if state
-            .marked
-            .iter()
-            .map(|it| state.files[it].live_bytes)
-            .sum::<u64>()
-            > room
-        {
-            for number in std::mem::take(&mut state.marked) {
-                state.files[&number]
-                    .file
-                    .is_collected
-                    .store(false, Ordering::Relaxed);
-            }
+        let marked = state.marked.iter().map(|it| state.files[it].live_bytes);
+        if marked.sum::<u64>() > room {
+            state.set_marked(BTreeSet::new());
         }
-        let share = if now >= state.grown_at + OLD_AFTER {
-            tolerance.share_min()
-        } else {
-            tolerance.share_of_new_values()
-        };
-        let exceeds = |garbage: u64, total: u64| garbage as f64 > share * total as f64;
-        if state.marked.is_empty() && exceeds(state.garbage_bytes(), state.total_bytes) {
-            let (mut wanted, mut room) = (state.garbage_bytes().div_ceil(ROUND_DIVISOR), room / 2);
-            let mut files = Vec::from_iter(
-                state
-                    .files
-                    .values()
-                    .filter(|it| exceeds(it.garbage_bytes(), it.total_bytes)),
-            );
-            files.sort_by_key(|it| it.live_bytes * 1_000 / it.total_bytes);
-            for usage in files {
-                if wanted > 0 && usage.live_bytes <= room {
-                    (wanted, room) = (
-                        wanted.saturating_sub(usage.garbage_bytes()),
-                        room - usage.live_bytes,
-                    );
-                    usage.file.is_collected.store(true, Ordering::Relaxed);
-                    state.marked.insert(usage.file.meta().number);
-                }
-            }
+        if state.marked.is_empty() {
+            let share = if now >= state.grown_at + OLD_AFTER {
+                tolerance.share_min()
+            } else {
+                tolerance.share_of_new_values()
+            };
+            let files = state.choose_round(share, room);
+            state.set_marked(files);
         }
         !state.marked.is_empty()
     }
@@ -155,6 +111,91 @@ impl ValueFiles {
 impl State {
     fn garbage_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.live_bytes)
+    }
+
+    fn add_uses(&mut self, table: &TableFile) {
+        for (used, file) in table.meta().values.iter().zip(&table.values) {
+            let usage = self.files.entry(used.number).or_insert_with(|| {
+                self.total_bytes += used.total_bytes;
+                Usage {
+                    file: Arc::clone(file),
+                    total_bytes: used.total_bytes,
+                    live_bytes: 0,
+                    referrer_bytes: 0,
+                }
+            });
+            usage.live_bytes += used.used_bytes;
+            usage.referrer_bytes += table.meta().size;
+            self.live_bytes += used.used_bytes;
+            self.classify(used.number);
+        }
+    }
+
+    fn remove_uses(&mut self, table: &TableFile) {
+        for used in table.meta().values.iter() {
+            let usage = self
+                .files
+                .get_mut(&used.number)
+                .expect("a table's uses were counted");
+            usage.live_bytes -= used.used_bytes;
+            usage.referrer_bytes -= table.meta().size;
+            self.live_bytes -= used.used_bytes;
+            if usage.live_bytes == 0 {
+                usage.file.mark_obsolete();
+                self.total_bytes -= usage.total_bytes;
+                self.files.remove(&used.number);
+                self.marked.remove(&used.number);
+            }
+            self.classify(used.number);
+        }
+    }
+
+    /// Updates `nearly_empty` for a file whose usage has changed.
+    fn classify(&mut self, number: u64) {
+        let is_nearly_empty =
+            |it: &Usage| it.garbage_bytes() >= GAIN_MIN * (it.live_bytes + it.referrer_bytes);
+        if self.files.get(&number).is_some_and(is_nearly_empty) {
+            self.nearly_empty.insert(number);
+        } else {
+            self.nearly_empty.remove(&number);
+        }
+    }
+
+    /// Returns the files of the next round, if a `share` of garbage is tolerated.
+    fn choose_round(&self, share: f64, room: u64) -> BTreeSet<u64> {
+        let exceeds = |garbage: u64, total: u64| garbage as f64 > share * total as f64;
+        let mut files: Vec<&Usage> = if exceeds(self.garbage_bytes(), self.total_bytes) {
+            let files = self.files.values();
+            files
+                .filter(|it| exceeds(it.garbage_bytes(), it.total_bytes))
+                .collect()
+        } else {
+            self.nearly_empty.iter().map(|it| &self.files[it]).collect()
+        };
+        files.sort_by_key(|it| it.live_bytes * 1_000 / it.total_bytes);
+
+        // No file is freed before the round's end, and the round rewrites tables too. It therefore takes
+        // half of the room. A single file may take more, because a full disk has no smaller step.
+        let mut chosen = BTreeSet::new();
+        let mut wanted = self.garbage_bytes().div_ceil(ROUND_DIVISOR);
+        let mut left = room / 2;
+        for usage in files {
+            let fits_alone = chosen.is_empty() && usage.live_bytes + usage.referrer_bytes <= room;
+            if wanted > 0 && (usage.live_bytes <= left || fits_alone) {
+                wanted = wanted.saturating_sub(usage.garbage_bytes());
+                left = left.saturating_sub(usage.live_bytes);
+                chosen.insert(usage.file.meta().number);
+            }
+        }
+        chosen
+    }
+
+    fn set_marked(&mut self, files: BTreeSet<u64>) {
+        for number in self.marked.symmetric_difference(&files) {
+            let is_collected = &self.files[number].file.is_collected;
+            is_collected.store(files.contains(number), Ordering::Relaxed);
+        }
+        self.marked = files;
     }
 }
 

@@ -288,6 +288,13 @@ impl TableFile {
         (self.weight as f64 * self.samples.share(states)) as u64
     }
 
+    /// Returns the share of the table in these states. A table of an earlier release may be far larger
+    /// than a new one, and is measured against a new one, because rewriting it costs no more.
+    pub(crate) fn share_in(&self, states: &[State], options: &LsmOptions) -> f64 {
+        let tables = (self.weight / options.table_weight_max()).max(1);
+        self.samples.share(states) * tables as f64
+    }
+
     /// Returns whether damage was ever confirmed in any table of this table's tree.
     pub(crate) fn is_tree_damaged(&self) -> bool {
         self.context.cache.was_damaged()
