@@ -5,6 +5,7 @@ mod estimates;
 mod filter;
 mod pick;
 mod run;
+mod steps;
 
 pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};

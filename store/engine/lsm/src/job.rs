@@ -11,8 +11,9 @@ use crate::compaction::{self, Compaction, CompactionTask, Reservation};
 use crate::flush;
 use crate::garbage::Tolerance;
 use crate::memtable::Memtable;
-use crate::space;
+use crate::space::{self, Room};
 use crate::tree::Inner;
+use crate::values::Round;
 use crate::version::{TableFile, Version};
 
 /// The kind of a background job.
@@ -188,7 +189,7 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
 /// concurrency limit.
 pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     inner.survey.maybe_run(inner);
-    let room = space::compaction_budget(inner);
+    let budget = space::compaction_budget(inner);
     // The second call covers a version that was installed during the first.
     for _ in 0..2 {
         compaction::prepare(&inner.state().version, &inner.options);
@@ -202,7 +203,7 @@ pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     let shared: Vec<Arc<Compaction>> = jobs.shared.iter().filter_map(Weak::upgrade).collect();
     let (compaction, seat) = match join(inner, &mut jobs, &shared) {
         Some((compaction, seat)) => (Some(compaction), Some(seat)),
-        None => (claim_compaction(inner, &mut jobs, room, pick_any), None),
+        None => (claim_compaction(inner, &mut jobs, budget, pick_any), None),
     };
     drop(jobs);
     drop(shared);
@@ -234,14 +235,14 @@ fn join(
 
 /// Plans a merge of small tables, ignoring the concurrency limit.
 pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
-    let room = space::compaction_budget(inner);
+    let budget = space::compaction_budget(inner);
     let mut jobs = inner.jobs.lock();
     let compaction = claim_compaction(
         inner,
         &mut jobs,
-        room,
+        budget,
         |inner, version, busy, room, pending_from| {
-            compaction::pick_small(version, &inner.options, busy, room, pending_from)
+            compaction::pick_small(version, &inner.options, busy, room.all(), pending_from)
         },
     )?;
     drop(jobs);
@@ -261,13 +262,13 @@ fn pick_any(
     inner: &Inner,
     version: &Version,
     busy: &[&Reservation],
-    room: u64,
+    room: Room,
     pending_from: u64,
 ) -> Option<CompactionTask> {
     let (options, sweep) = (&inner.options, inner.state().sweeps.latest());
     let before = inner.revisit_before.load(Ordering::Relaxed);
     let is_old = |file: &TableFile| file.meta().number < before;
-    let tolerance = Tolerance::new(version, options, room);
+    let tolerance = Tolerance::new(version, options, room.budget);
     let candidates = inner.survey.ledger.with_garbage(tolerance.share_min());
     let sweep = sweep.filter(|it| it.is_pending(version));
     let has_old = version
@@ -275,13 +276,13 @@ fn pick_any(
         .iter()
         .filter_map(|it| it.oldest)
         .any(|it| it < before);
-    let is_collecting = inner
-        .values
-        .plan_round(tolerance, room, inner.context.env.now());
+    let now = inner.context.env.now();
+    let round = inner.values.plan_round(options, tolerance, room, now);
     let pick = |room| {
         let garbage = || {
             compaction::pick_garbage(version, &candidates, tolerance, busy, room).or_else(|| {
-                is_collecting.then(|| compaction::pick_referring(version, busy, room))?
+                (round == Round::Running)
+                    .then(|| compaction::pick_referring(version, busy, room))?
             })
         };
         let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
@@ -306,10 +307,17 @@ fn pick_any(
             .or_else(garbage)
             .or_else(|| has_old.then(|| wanted(&is_old, &is_old))?)
     };
-    let choice = pick(room);
-    inner
-        .space
-        .set_short_of_space(choice.is_none() && pick(u64::MAX).is_some());
+    let choice = pick(room.usual(options));
+    if choice.is_some() || !busy.is_empty() {
+        inner.space.set_short_of_space(false);
+        return choice;
+    }
+
+    // Only a table of an earlier release can need more than a step.
+    let is_due = pick(u64::MAX).is_some();
+    let choice = is_due.then(|| pick(room.all())).flatten();
+    let is_short = choice.is_none() && (is_due || round == Round::WaitsForSpace);
+    inner.space.set_short_of_space(is_short);
     choice
 }
 
@@ -317,8 +325,8 @@ fn pick_any(
 fn claim_compaction(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
-    room: u64,
-    pick: impl Fn(&Inner, &Version, &[&Reservation], u64, u64) -> Option<CompactionTask>,
+    budget: u64,
+    pick: impl Fn(&Inner, &Version, &[&Reservation], Room, u64) -> Option<CompactionTask>,
 ) -> Option<Arc<Compaction>> {
     let state = inner.state();
     let version = state.version.clone();
@@ -327,7 +335,10 @@ fn claim_compaction(
         .iter()
         .copied()
         .fold(state.oldest_unflushed_sequence(), u64::min);
-    let room = room.saturating_sub(jobs.output_bytes());
+    let room = Room {
+        budget,
+        promised: jobs.output_bytes(),
+    };
     let choice = pick(inner, &version, &jobs.reservations(), room, pending_from)?;
     let claim = jobs.claim(inner, choice.reservation());
     let compaction = Arc::new(Compaction::new(choice, version, claim));

@@ -4,6 +4,9 @@
 //! repeatedly, and take the remaining space from flushes and the log. The free space that the file
 //! system reports is only an upper bound, because a quota may be reached first. After a compaction
 //! runs out of space, only smaller ones start until files are removed or a backoff expires.
+//!
+//! Every kind of work has a *step* that writes at most two tables (L13). Larger compactions leave the
+//! last space alone, so that the caller's reserve is not mistaken for used up while they run.
 
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ use crate::tree::Inner;
 const SLACK_DIVISOR: u64 = 4;
 /// A disk counts as nearly full when this many full-size tables do not fit.
 const LOW_SPACE_TABLES: u64 = 4;
+/// The number of full-size tables that the largest step writes.
+const STEP_TABLES: u64 = 2;
 /// Initial backoff for compactions at least as large as one that ran out of space.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum backoff after repeatedly running out of space.
@@ -31,6 +36,31 @@ pub(crate) struct SpaceTracker {
     backoff: Mutex<Option<NoSpaceBackoff>>,
     /// Whether the last planning round skipped a compaction for lack of space.
     is_short: Mutex<bool>,
+}
+
+/// The space for new compactions, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    /// See [`compaction_budget`].
+    pub(crate) budget: u64,
+    /// The estimated output of the compactions in progress.
+    pub(crate) promised: u64,
+}
+
+impl Room {
+    /// Returns the most that a new compaction can write.
+    pub(crate) fn all(self) -> u64 {
+        self.budget.saturating_sub(self.promised)
+    }
+
+    /// Returns the most that a new compaction should write: one step, or what keeps the disk from
+    /// being nearly full.
+    pub(crate) fn usual(self, options: &LsmOptions) -> u64 {
+        let step = options.table_weight_max().saturating_mul(STEP_TABLES);
+        let ample = self.budget.saturating_sub(low_bytes(options));
+        let usual = ample.max(step.min(self.budget));
+        usual.saturating_sub(self.promised)
+    }
 }
 
 /// A compaction that ran out of space.
@@ -93,7 +123,7 @@ pub(crate) fn available_bytes(inner: &Inner) -> u64 {
 
 /// Returns the room below which a disk counts as nearly full.
 pub(crate) fn low_bytes(options: &LsmOptions) -> u64 {
-    options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES)
+    options.table_weight_max().saturating_mul(LOW_SPACE_TABLES)
 }
 
 /// Returns whether the disk will not be nearly full even when the compactions in progress have written

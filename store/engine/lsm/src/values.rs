@@ -18,7 +18,7 @@ use crate::table::{Lookup, PointReader, ReadPolicy, TableIter};
 use crate::version::TableFile;
 use crate::{CompactionFilter, LsmError};
 
-pub(crate) use collection::ValueFiles;
+pub(crate) use collection::{Round, ValueFiles};
 pub(crate) use writer::ValueWriter;
 
 /// The contents of an entry of [`Kind::Reference`].

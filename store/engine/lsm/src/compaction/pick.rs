@@ -29,8 +29,8 @@
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
 //! and those due for another pass through the compaction filter.
 //!
-//! A compaction is not chosen if its output does not fit on the disk. When disk space is low,
-//! rewrites for garbage have the highest priority.
+//! A compaction whose output does not fit on the disk runs in [steps](super::steps). When disk space
+//! is low, rewrites for garbage have the highest priority.
 //!
 //! A [damaged](crate::damage) table on which a compaction has failed is left out until it is
 //! abandoned. If that keeps level 0 from moving down, its newer tables are merged with each other.
@@ -39,6 +39,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use super::steps;
 use crate::LsmOptions;
 use crate::garbage::{State, Tolerance};
 use crate::range::KeyRange;
@@ -93,6 +96,9 @@ pub(crate) struct CompactionTask {
     pub(crate) is_move: bool,
     /// The size of the inputs that are known to stay unchanged.
     pub(crate) spared_bytes: u64,
+    /// The key from which the single upper table's entries stay in their level, if the task is a
+    /// [step](super::steps) that moves only a part.
+    pub(crate) stays_from: Option<Bytes>,
 }
 
 impl CompactionTask {
@@ -130,6 +136,7 @@ impl CompactionTask {
             range: file.meta().range.clone(),
             is_move: false,
             spared_bytes: 0,
+            stays_from: None,
         }
     }
 }
@@ -335,6 +342,7 @@ fn pick_newest(
         inputs: files.into_iter().map(|file| (0, file.clone())).collect(),
         is_move: false,
         spared_bytes: 0,
+        stays_from: None,
     })
 }
 
@@ -483,7 +491,11 @@ fn pick_in_level(
             }
             None => try_build_task(version, options, busy, (0, targets.base), oldest.to_vec()),
         };
-        return choice.filter(|choice| choice.output_bytes() <= targets.room);
+        let choice = choice?;
+        if choice.output_bytes() <= targets.room {
+            return Some(choice);
+        }
+        return steps::first_step(version, options, busy, &choice, targets.room);
     }
     let mut candidates: Vec<(u64, u64, &Arc<TableFile>)> = unclaimed_tables(files, busy)
         .filter(|file| wanted(file))
@@ -495,15 +507,13 @@ fn pick_in_level(
         })
         .collect();
     candidates.sort_by_key(|&(percent, number, _)| (percent, number));
-    candidates.into_iter().find_map(|(_, _, file)| {
-        try_build_task(
-            version,
-            options,
-            busy,
-            (level, level + 1),
-            vec![file.clone()],
-        )
-        .filter(|choice| choice.output_bytes() <= targets.room)
+    let mut tasks = candidates.into_iter().filter_map(|(_, _, file)| {
+        let levels = (level, level + 1);
+        try_build_task(version, options, busy, levels, vec![file.clone()])
+    });
+    let whole = tasks.clone().find(|it| it.output_bytes() <= targets.room);
+    whole.or_else(|| {
+        tasks.find_map(|it| steps::first_step(version, options, busy, &it, targets.room))
     })
 }
 
@@ -517,7 +527,7 @@ fn may_move_to_last_level(file: &TableFile, options: &LsmOptions) -> bool {
 }
 
 /// Returns the compaction of these tables, or `None` if it conflicts with a running job.
-fn try_build_task(
+pub(super) fn try_build_task(
     version: &Version,
     options: &LsmOptions,
     busy: &[&Reservation],
@@ -551,5 +561,6 @@ fn try_build_task(
         range,
         is_move,
         spared_bytes: 0,
+        stays_from: None,
     })
 }

@@ -243,6 +243,12 @@ impl Compaction {
         // Each spared table starts a part. An output table could otherwise span it, and the tables of a
         // level must not overlap (L6).
         cuts.extend(spared.iter().map(|file| file.meta().range.start.clone()));
+
+        // The keys that stay in the upper level are the last part, so that level 0 gets a single table.
+        if let Some(stays_from) = &choice.stays_from {
+            cuts.retain(|it| it < stays_from);
+            cuts.push(stays_from.clone());
+        }
         cuts.sort();
         cuts.dedup();
         Ok(Plan {
@@ -335,13 +341,15 @@ impl Compaction {
         pause: &mut dyn FnMut(Duration),
     ) -> Result<(JobReport, Tables), LsmError> {
         let (start, end) = plan.bounds(part);
+        let stays = start.is_some() && start == self.task.stays_from.as_ref();
+        let level = if stays { self.task.from } else { self.task.to };
 
         let rewritten = self.task.rewritten();
-        let output = OutputOptions {
+        let mut output = OutputOptions {
             largest_sequence_min: rewritten.map_or(0, |it| it.meta().largest_sequence),
-            level: self.task.to,
-            settings: TableSettings::new(&inner.options, self.levels_below().is_empty()),
-            bytes_max: match self.task.to {
+            level,
+            settings: TableSettings::new(&inner.options, level + 1 == self.version.level_count()),
+            bytes_max: match level {
                 0 => u64::MAX,
                 _ => inner.options.table_bytes_max,
             },
@@ -354,9 +362,18 @@ impl Compaction {
             start: start.map(Bytes::as_ref),
             end: end.map(Bytes::as_ref),
         };
+
+        // Keys that stay are still above the rest of the lower level, so all their deletes are needed.
+        if stays {
+            let (_, upper) = &self.task.inputs[0];
+            output.largest_sequence_min = upper.meta().largest_sequence;
+            output.alignment = Alignment::None;
+            output.kept = &plan.tombstones;
+        }
         let nothing_below = |user: &[u8]| {
             let mut below = self.levels_below();
-            self.older_versions_are_below()
+            !stays
+                && self.older_versions_are_below()
                 && below.all(|level| self.version.find(level, user).is_none())
         };
         let mut wrote = |bytes| {

@@ -399,7 +399,7 @@ fn a_compaction_that_exceeds_the_free_space_is_not_picked() {
     assert_eq!(chosen(u64::MAX), Some(vec![3, 6]));
     assert_eq!(chosen(80), Some(vec![2, 7]));
     assert_eq!(chosen(79), Some(vec![8, 9]));
-    assert_eq!(chosen(59), None);
+    assert_eq!(chosen(59), Some(vec![8]), "a step that writes nothing");
     assert_eq!(
         pick_old(&version, &options, &[], 2).map(|c| numbers(&c)),
         Some(vec![1])

@@ -12,13 +12,23 @@ use std::time::Duration;
 
 use tinykv_sync::Mutex;
 
+use crate::LsmOptions;
 use crate::garbage::{OLD_AFTER, Tolerance};
+use crate::space::Room;
 use crate::version::TableFile;
 
 /// A round collects `1 / ROUND_DIVISOR` of the garbage.
 const ROUND_DIVISOR: u64 = 4;
 /// A file is collected by itself if that frees this many times the bytes that it writes.
 const GAIN_MIN: u64 = 2;
+
+/// The state of the collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Round {
+    NotDue,
+    WaitsForSpace,
+    Running,
+}
 
 /// The value files of the current version.
 #[derive(Debug)]
@@ -87,24 +97,41 @@ impl ValueFiles {
         ))
     }
 
-    /// Begins a round if one is due, and returns whether one is in progress. Its files have at
-    /// most `room` live bytes.
-    pub(crate) fn plan_round(&self, tolerance: Tolerance<'_>, room: u64, now: Duration) -> bool {
+    /// Begins a round if one is due, and abandons one whose files no longer fit into `room`.
+    pub(crate) fn plan_round(
+        &self,
+        options: &LsmOptions,
+        tolerance: Tolerance<'_>,
+        room: Room,
+        now: Duration,
+    ) -> Round {
         let state = &mut *self.state.lock();
+
+        // A running compaction may have written values that still count as live in their old files.
         let marked = state.marked.iter().map(|it| state.files[it].live_bytes);
-        if marked.sum::<u64>() > room {
+        if room.promised == 0 && marked.sum::<u64>() > room.all() {
             state.set_marked(BTreeSet::new());
         }
-        if state.marked.is_empty() {
-            let share = if now >= state.grown_at + OLD_AFTER {
-                tolerance.share_min()
-            } else {
-                tolerance.share_of_new_values()
-            };
-            let files = state.choose_round(share, room);
-            state.set_marked(files);
+        if !state.marked.is_empty() {
+            return Round::Running;
         }
-        !state.marked.is_empty()
+
+        let share = if now >= state.grown_at + OLD_AFTER {
+            tolerance.share_min()
+        } else {
+            tolerance.share_of_new_values()
+        };
+        let due = state.due_files(share);
+        if due.is_empty() {
+            return Round::NotDue;
+        }
+        let chosen = state.choose_round(due, room.usual(options));
+        state.set_marked(chosen);
+        if state.marked.is_empty() {
+            Round::WaitsForSpace
+        } else {
+            Round::Running
+        }
     }
 }
 
@@ -161,17 +188,20 @@ impl State {
         }
     }
 
-    /// Returns the files of the next round, if a `share` of garbage is tolerated.
-    fn choose_round(&self, share: f64, room: u64) -> BTreeSet<u64> {
+    /// Returns the files that are worth collecting, if a `share` of garbage is tolerated.
+    fn due_files(&self, share: f64) -> Vec<&Usage> {
         let exceeds = |garbage: u64, total: u64| garbage as f64 > share * total as f64;
-        let mut files: Vec<&Usage> = if exceeds(self.garbage_bytes(), self.total_bytes) {
-            let files = self.files.values();
-            files
-                .filter(|it| exceeds(it.garbage_bytes(), it.total_bytes))
-                .collect()
-        } else {
-            self.nearly_empty.iter().map(|it| &self.files[it]).collect()
-        };
+        if !exceeds(self.garbage_bytes(), self.total_bytes) {
+            return self.nearly_empty.iter().map(|it| &self.files[it]).collect();
+        }
+        let files = self.files.values();
+        files
+            .filter(|it| exceeds(it.garbage_bytes(), it.total_bytes))
+            .collect()
+    }
+
+    /// Returns the numbers of the emptiest `files` that fit into `room`.
+    fn choose_round(&self, mut files: Vec<&Usage>, room: u64) -> BTreeSet<u64> {
         files.sort_by_key(|it| it.live_bytes * 1_000 / it.total_bytes);
 
         // No file is freed before the round's end, and the round rewrites tables too. It therefore takes

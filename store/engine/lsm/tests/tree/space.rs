@@ -38,6 +38,7 @@ fn bytes(lsm: &Lsm) -> u64 {
 fn options() -> LsmOptions {
     LsmOptions {
         memtable_bytes_max: 64 << 10,
+        table_bytes_max: 16 << 10,
         l0_compaction_files: 4,
         l0_slowdown_files: 8,
         l0_stop_files: 16,
@@ -46,20 +47,21 @@ fn options() -> LsmOptions {
 }
 
 #[test]
-fn a_compaction_waits_until_its_output_fits() {
+fn a_compaction_waits_until_a_step_of_it_fits() {
     let env = SimEnv::new(1);
     let lsm = Lsm::open(env.shared(), Path::new(DIR), options()).expect("open");
-    for _ in 0..4 {
-        flushed(&lsm, "a");
+    for prefix in ["a", "b", "c", "d"] {
+        flushed(&lsm, prefix);
     }
-    leave(&env, 80 << 10);
-    assert!(lsm.plan().is_none());
+    leave(&env, 30 << 10);
+    assert!(lsm.plan().is_none() && lsm.waits_for_space());
     let look = lsm.work_due_in().expect("others may free space");
     assert!(look > Duration::ZERO && look <= Duration::from_secs(1));
-    leave(&env, 200 << 10);
-    let job = lsm.plan().expect("it fits");
+    leave(&env, 50 << 10);
+    let job = lsm.plan().expect("one table fits");
     assert!(matches!(job.kind(), JobKind::Compaction { from: 0, .. }));
     job.run().expect("compaction");
+    assert_eq!(lsm.statistics().levels[0].files, 3);
     assert!(!lsm.waits_for_space());
     rest(&env, &lsm);
 }
@@ -68,14 +70,16 @@ fn a_compaction_waits_until_its_output_fits() {
 fn only_smaller_compactions_start_after_running_out_of_space() {
     let env = SimEnv::new(1);
     let lsm = Lsm::open(env.shared(), Path::new(DIR), options()).expect("open");
-    for _ in 0..4 {
-        flushed(&lsm, "a");
+    for prefix in ["a", "b", "c", "d"] {
+        flushed(&lsm, prefix);
     }
     let job = lsm.plan().expect("level 0 is due");
     // The free space says nothing of a quota.
     env.inject(Fault::nth(SystemError::QuotaFull, 1).at(&[Call::Write]));
     assert!(job.run().expect_err("no space").is_disk_full());
-    assert!(lsm.plan().is_none(), "not at once again");
+    let job = lsm.plan().expect("a step is smaller");
+    job.run().expect("compaction");
+    assert!(lsm.statistics().levels[0].files > 0, "not the whole again");
     env.advance(Duration::from_secs(60));
     lsm.settle().expect("settle");
     assert!(lsm.statistics().compactions > 0);
