@@ -16,7 +16,9 @@ mod survey;
 use bytes::Bytes;
 
 use crate::range::KeyRange;
+use crate::space::Activity;
 use crate::table::ReadPolicy;
+use crate::tree::Inner;
 use crate::version::{TableFile, Version};
 use crate::{Contents, Lsm, LsmOptions, extent, space};
 
@@ -33,6 +35,9 @@ const SHARE_OF_NEW_VALUES: f64 = 1.0 / 4.0;
 const SHARE_OF_OLD: f64 = 1.0 / 5.0;
 /// The share at which a table is rewritten on a full disk.
 const SHARE_MIN: f64 = 1.0 / 16.0;
+/// The share at which a table is rewritten once a step may not fit: a single sample. Deletes of small
+/// values could otherwise use up the disk before any table has enough garbage.
+const SHARE_OF_ONE_SAMPLE: f64 = 1.0 / samples::SAMPLES_MAX as f64;
 /// A memtable below `1 / MEMTABLE_DIVISOR` of the full size is not flushed for its own garbage.
 const MEMTABLE_DIVISOR: u64 = 64;
 
@@ -68,10 +73,12 @@ impl<'a> Tolerance<'a> {
     pub(crate) fn new(version: &Version, options: &'a LsmOptions, room: u64) -> Tolerance<'a> {
         let stored = version.bytes();
         let spare = room.saturating_sub(space::low_bytes(options));
-        Tolerance {
-            options,
-            share_max: (spare as f64 / stored.max(1) as f64).max(SHARE_MIN),
-        }
+        let share_max = if room < space::step_bytes(version, options) {
+            SHARE_OF_ONE_SAMPLE
+        } else {
+            (spare as f64 / stored.max(1) as f64).max(SHARE_MIN)
+        };
+        Tolerance { options, share_max }
     }
 
     /// Returns the lowest share of garbage at which any table is rewritten.
@@ -98,6 +105,15 @@ impl<'a> Tolerance<'a> {
         };
         file.share_in(states, self.options) >= usual.min(self.share_max)
     }
+}
+
+/// Returns whether the garbage of earlier flushes is still being measured or removed, on a disk that
+/// tolerates none.
+pub(crate) fn is_pending(inner: &Inner) -> bool {
+    let candidates = inner.survey.ledger.with_garbage(SHARE_OF_ONE_SAMPLE);
+    let remains = !candidates.is_empty() || inner.values.is_collecting();
+    !inner.survey.has_seen_all_flushes()
+        || remains && inner.space.activity() == Activity::Compacting
 }
 
 impl Lsm {
@@ -175,10 +191,5 @@ impl Lsm {
             due.push(state.active.due_garbage(filter.as_ref()));
         }
         due
-    }
-
-    /// Returns the free disk space that remains after all memtables are flushed.
-    pub fn spare_bytes(&self) -> u64 {
-        space::spare_bytes(&self.inner, space::available_bytes(&self.inner))
     }
 }

@@ -11,7 +11,7 @@ use crate::compaction::{self, Compaction, CompactionTask, Reservation};
 use crate::flush;
 use crate::garbage::Tolerance;
 use crate::memtable::Memtable;
-use crate::space::{self, Room};
+use crate::space::{self, Activity, Room};
 use crate::tree::Inner;
 use crate::values::Round;
 use crate::version::{TableFile, Version};
@@ -307,17 +307,24 @@ fn pick_any(
             .or_else(garbage)
             .or_else(|| has_old.then(|| wanted(&is_old, &is_old))?)
     };
-    let choice = pick(room.usual(options));
-    if choice.is_some() || !busy.is_empty() {
-        inner.space.set_short_of_space(false);
-        return choice;
+    let mut choice = pick(room.usual(options));
+    let mut activity = Activity::Compacting;
+    if choice.is_none() && busy.is_empty() {
+        // Only a table of an earlier release can need more than a step.
+        let is_due = pick(u64::MAX).is_some();
+        choice = is_due.then(|| pick(room.all())).flatten();
+        if !is_due && round == Round::Running {
+            inner.values.on_stalled();
+        }
+        if choice.is_none() {
+            activity = if is_due || round == Round::WaitsForSpace {
+                Activity::WaitsForSpace
+            } else {
+                Activity::Idle
+            };
+        }
     }
-
-    // Only a table of an earlier release can need more than a step.
-    let is_due = pick(u64::MAX).is_some();
-    let choice = is_due.then(|| pick(room.all())).flatten();
-    let is_short = choice.is_none() && (is_due || round == Round::WaitsForSpace);
-    inner.space.set_short_of_space(is_short);
+    inner.space.set_activity(activity);
     choice
 }
 

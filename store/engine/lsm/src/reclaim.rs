@@ -6,6 +6,10 @@
 //!
 //! A memtable is normally flushed when it is full, which never happens if writes stop. A memtable
 //! whose deletes would free enough space is therefore flushed after a delay.
+//!
+//! Deletes take space before they free any. Once the disk has no room for a step, they are therefore
+//! taken in *portions* (L12). The next portion waits in the active memtable, and is flushed when the
+//! garbage of the previous one has been removed, or cannot be.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,7 +25,7 @@ use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{Version, table_path};
-use crate::{LsmError, LsmOptions};
+use crate::{LsmError, LsmOptions, garbage, space};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
 /// flush.
@@ -31,6 +35,8 @@ const MEMTABLE_DIVISOR: u64 = 16;
 /// In a small tree, deletes justify a flush if they free more than `1 / TREE_DIVISOR` of the size
 /// of all tables.
 const TREE_DIVISOR: u64 = 8;
+/// A portion of deletes fills `1 / PORTION_DIVISOR` of a memtable.
+const PORTION_DIVISOR: u64 = 8;
 
 /// The tables that a flush removes, and the range tombstones that are still needed.
 pub(crate) struct CoveredTables {
@@ -115,8 +121,30 @@ pub(crate) fn time_until_delete_flush(inner: &Inner) -> Option<Duration> {
     Some((rest.since + DELETE_FLUSH_DELAY).saturating_sub(inner.context.env.now()))
 }
 
-/// Seals the active memtable if its delete timer has expired and its deletes free enough space.
+/// Returns the number of whole portions in the active memtable, or 0 if the disk has room for a step.
+pub(crate) fn waiting_portions(inner: &Inner) -> u64 {
+    let state = inner.state();
+    let portions = state.active.bytes() / (inner.options.memtable_bytes_max / PORTION_DIVISOR);
+    let lacks_room = || {
+        let spare = space::spare_bytes(inner, space::available_bytes(inner));
+        spare < space::step_bytes(&state.version, &inner.options)
+    };
+    if portions > 0 && lacks_room() {
+        portions
+    } else {
+        0
+    }
+}
+
+/// Seals the active memtable if it holds the next portion, or if its delete timer has expired and its
+/// deletes free enough space.
 pub(crate) fn rotate_if_due(inner: &Inner) {
+    if waiting_portions(inner) > 0
+        && inner.state().immutables.is_empty()
+        && !garbage::is_pending(inner)
+    {
+        inner.rotate();
+    }
     if time_until_delete_flush(inner) != Some(Duration::ZERO) {
         return;
     }

@@ -5,16 +5,17 @@
 //! system reports is only an upper bound, because a quota may be reached first. After a compaction
 //! runs out of space, only smaller ones start until files are removed or a backoff expires.
 //!
-//! Every kind of work has a *step* that writes at most two tables (L13). Larger compactions leave the
+//! Every kind of work has a *step* that writes at most two tables (L12). Larger compactions leave the
 //! last space alone, so that the caller's reserve is not mistaken for used up while they run.
 
 use std::time::Duration;
 
 use tinykv_sync::Mutex;
 
-use crate::LsmOptions;
 use crate::snapshot::SuperVersion;
 use crate::tree::Inner;
+use crate::version::Version;
+use crate::{Lsm, LsmOptions, reclaim};
 
 /// Space equal to `1 / SLACK_DIVISOR` of a memtable is reserved for the log and the MANIFEST.
 const SLACK_DIVISOR: u64 = 4;
@@ -28,14 +29,25 @@ const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Interval between checks of free space while compactions are waiting for it.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of compactions that lack disk space.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceTracker {
     backoff: Mutex<Option<NoSpaceBackoff>>,
-    /// Whether the last planning round skipped a compaction for lack of space.
-    is_short: Mutex<bool>,
+    activity: Mutex<Activity>,
+}
+
+/// The result of the latest search for a compaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// A compaction was chosen, or others were running.
+    Compacting,
+    /// None is due.
+    #[default]
+    Idle,
+    /// One is due, but not even a step of it fits.
+    WaitsForSpace,
 }
 
 /// The space for new compactions, in bytes.
@@ -94,15 +106,12 @@ impl SpaceTracker {
         *self.backoff.lock() = None;
     }
 
-    /// Records whether compactions are being skipped for lack of space.
-    pub(crate) fn set_short_of_space(&self, is_short: bool) {
-        *self.is_short.lock() = is_short;
+    pub(crate) fn set_activity(&self, activity: Activity) {
+        *self.activity.lock() = activity;
     }
 
-    /// Returns the time until free space should be checked again, if compactions are waiting for
-    /// it.
-    pub(crate) fn next_check(&self) -> Option<Duration> {
-        self.is_short.lock().then_some(CHECK_INTERVAL)
+    pub(crate) fn activity(&self) -> Activity {
+        *self.activity.lock()
     }
 
     fn bytes_max(&self, available: u64, now: Duration) -> u64 {
@@ -111,6 +120,31 @@ impl SpaceTracker {
         };
         let refused = self.backoff.lock().filter(still_holds);
         refused.map_or(u64::MAX, |refused| refused.bytes.saturating_sub(1))
+    }
+}
+
+impl Lsm {
+    /// Returns the free disk space that remains after all memtables are flushed.
+    pub fn spare_bytes(&self) -> u64 {
+        spare_bytes(&self.inner, available_bytes(&self.inner))
+    }
+
+    /// Returns the [spare space](Lsm::spare_bytes) with which the tree can always compact, and free the
+    /// space of deleted data. A caller that must be able to delete stops adding data above it.
+    pub fn step_bytes(&self) -> u64 {
+        step_bytes(&self.inner.state().version, &self.inner.options)
+    }
+
+    /// Returns the number of portions of writes that wait in memory because the disk has no room for a
+    /// step. Unless it is 0, further deletes would take the space that is needed to remove the data of
+    /// earlier ones. Background jobs return it to 0, as long as they have room for a flush.
+    pub fn waiting_portions(&self) -> u64 {
+        reclaim::waiting_portions(&self.inner)
+    }
+
+    /// Returns whether due compactions are waiting for disk space.
+    pub fn waits_for_space(&self) -> bool {
+        self.inner.space.activity() == Activity::WaitsForSpace
     }
 }
 
@@ -124,6 +158,12 @@ pub(crate) fn available_bytes(inner: &Inner) -> u64 {
 /// Returns the room below which a disk counts as nearly full.
 pub(crate) fn low_bytes(options: &LsmOptions) -> u64 {
     options.table_weight_max().saturating_mul(LOW_SPACE_TABLES)
+}
+
+/// Returns the room that the largest step needs. No step writes more than the tree holds.
+pub(crate) fn step_bytes(version: &Version, options: &LsmOptions) -> u64 {
+    let step = options.table_weight_max().saturating_mul(STEP_TABLES);
+    step.min(version.bytes())
 }
 
 /// Returns whether the disk will not be nearly full even when the compactions in progress have written

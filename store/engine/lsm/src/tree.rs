@@ -35,7 +35,7 @@ use crate::memtable::Memtable;
 use crate::pace::RateLimiter;
 use crate::pressure::{self, Pressure, StallTimer};
 use crate::snapshot::{Snapshot, SuperVersion};
-use crate::space::SpaceTracker;
+use crate::space::{self, SpaceTracker};
 use crate::statistics::{self, Counters, Statistics};
 use crate::values::ValueFiles;
 use crate::version::{FileContext, Manifest};
@@ -248,16 +248,12 @@ impl Lsm {
     /// compaction that is waiting for disk space, or a search for garbage.
     pub fn work_due_in(&self) -> Option<Duration> {
         let due = reclaim::time_until_delete_flush(&self.inner);
-        let checked = self.inner.space.next_check();
+        let waits = self.waits_for_space() || self.waiting_portions() > 0;
+        let checked = waits.then_some(space::CHECK_INTERVAL);
         [due, checked, self.inner.survey.due_in(&self.inner)]
             .into_iter()
             .flatten()
             .min()
-    }
-
-    /// Returns whether due compactions are waiting for disk space.
-    pub fn waits_for_space(&self) -> bool {
-        self.inner.space.next_check().is_some()
     }
 
     /// Returns the current back-pressure on writes.

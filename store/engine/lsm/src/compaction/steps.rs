@@ -1,4 +1,4 @@
-//! Divides a compaction that does not fit on the disk into steps that do (L13).
+//! Divides a compaction that does not fit on the disk into steps that do (L12).
 //!
 //! A step takes the oldest tables of level 0 instead of all. If even one upper table overlaps too much,
 //! the step merges it with the first lower tables, and writes its remaining keys back to its own level.

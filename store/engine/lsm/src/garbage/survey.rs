@@ -4,6 +4,7 @@
 //! requests further rounds only while the tree changes. A caller whose deadlines pass with time must
 //! therefore wake its workers periodically.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +32,9 @@ pub(crate) struct Survey {
     pass: Mutex<Option<Pass>>,
     resized: Mutex<Vec<[Bytes; 2]>>,
     pub(crate) ledger: Ledger,
+    /// The number of flushes, and of those before the start of the last complete pass.
+    flushes: AtomicU64,
+    flushes_seen: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +45,8 @@ struct Pass {
     /// The version and the visible sequence number at the start of the pass.
     version: Weak<Version>,
     sequence: u64,
+    /// The number of flushes before the start of the pass.
+    flushes: u64,
     /// Whether a table will be rewritten once it is old.
     awaits_age: bool,
 }
@@ -55,6 +61,8 @@ impl Survey {
             pass: Mutex::new(Some(pass)),
             resized: Mutex::default(),
             ledger: Ledger::default(),
+            flushes: AtomicU64::new(0),
+            flushes_seen: AtomicU64::new(0),
         }
     }
 
@@ -64,6 +72,7 @@ impl Survey {
         let Some(mut pass) = self.pass.lock().take_if(|it| it.next_round_at <= now) else {
             return;
         };
+        let flushes = self.flushes.load(Ordering::Acquire);
         let tree = inner.state();
         if pass.remaining.is_empty() {
             pass = Pass {
@@ -74,6 +83,7 @@ impl Survey {
                     .collect(),
                 version: Arc::downgrade(&tree.version),
                 sequence: inner.visible.load(Ordering::Acquire),
+                flushes,
                 ..Pass::default()
             };
         }
@@ -92,6 +102,9 @@ impl Survey {
             pass.awaits_age |= !file.samples.is_old()
                 && file.share_in(&[State::Garbage], &inner.options) >= SHARE_OF_OLD;
         }
+        if pass.remaining.is_empty() {
+            self.flushes_seen.store(pass.flushes, Ordering::Release);
+        }
         pass.next_round_at = now + INTERVAL * (cost / ROUND_BYTES).max(1) as u32;
         *self.pass.lock() = Some(pass);
     }
@@ -108,6 +121,16 @@ impl Survey {
         // An overdue round waits for a thread that plans compactions, and other threads must not spin.
         let wait = pass.next_round_at.saturating_sub(now).max(INTERVAL);
         (!is_current || !pass.remaining.is_empty() || pass.awaits_age).then_some(wait)
+    }
+
+    /// Records that a flush has installed its table.
+    pub(crate) fn on_flush(&self) {
+        self.flushes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns whether the ledger includes the garbage that all flushes have caused.
+    pub(super) fn has_seen_all_flushes(&self) -> bool {
+        self.flushes_seen.load(Ordering::Acquire) == self.flushes.load(Ordering::Acquire)
     }
 
     /// Records that the live size has changed between two keys.

@@ -45,6 +45,8 @@ struct State {
     marked: BTreeSet<u64>,
     /// The files that are worth collecting by themselves.
     nearly_empty: BTreeSet<u64>,
+    /// The files that a damaged table keeps from being emptied. No round takes them until their uses change.
+    stalled: BTreeSet<u64>,
     total_bytes: u64,
     live_bytes: u64,
     /// The time of the last edit that added to the live bytes.
@@ -90,6 +92,18 @@ impl ValueFiles {
         (state.files.len(), state.garbage_bytes())
     }
 
+    /// Returns whether a round is in progress.
+    pub(crate) fn is_collecting(&self) -> bool {
+        !self.state.lock().marked.is_empty()
+    }
+
+    /// Ends a round whose remaining tables cannot be rewritten, so that other files get their turn.
+    pub(crate) fn on_stalled(&self) {
+        let state = &mut *self.state.lock();
+        state.stalled.extend(&state.marked);
+        state.set_marked(BTreeSet::new());
+    }
+
     /// Returns the file with the lowest number from `from` on.
     pub(crate) fn first_from(&self, from: u64) -> Option<Arc<TableFile>> {
         Some(Arc::clone(
@@ -121,7 +135,8 @@ impl ValueFiles {
         } else {
             tolerance.share_of_new_values()
         };
-        let due = state.due_files(share);
+        let mut due = state.due_files(share);
+        due.retain(|it| !state.stalled.contains(&it.file.meta().number));
         if due.is_empty() {
             return Round::NotDue;
         }
@@ -177,8 +192,9 @@ impl State {
         }
     }
 
-    /// Updates `nearly_empty` for a file whose usage has changed.
+    /// Judges a file again after its uses have changed.
     fn classify(&mut self, number: u64) {
+        self.stalled.remove(&number);
         let is_nearly_empty =
             |it: &Usage| it.garbage_bytes() >= GAIN_MIN * (it.live_bytes + it.referrer_bytes);
         if self.files.get(&number).is_some_and(is_nearly_empty) {
