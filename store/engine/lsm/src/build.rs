@@ -26,8 +26,8 @@ use crate::version::{FileMeta, TableFile, table_path};
 use crate::{CompactionFilter, LsmError, space};
 use cuts::Cut;
 
-pub(crate) use cuts::Alignment;
 pub use cuts::Boundaries;
+pub(crate) use cuts::{Alignment, BOUNDARY_DIVISOR};
 
 /// Bytes written between two progress reports.
 const REPORT_INTERVAL_BYTES: u64 = 256 << 10;

@@ -3,12 +3,14 @@
 
 mod estimates;
 mod filter;
+mod neighbours;
 mod pick;
 mod run;
 mod steps;
 
 pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};
+pub(crate) use neighbours::pick_neighbours;
 pub(crate) use pick::{
     CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_referring,
     pick_small,

@@ -257,7 +257,7 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
 }
 
 /// Picks the rewrite of an abandoned table, a due compaction, or else one requested by a sweep, by
-/// garbage or by a compaction filter pass.
+/// garbage, by a compaction filter pass or by small tables.
 fn pick_any(
     inner: &Inner,
     version: &Version,
@@ -306,6 +306,7 @@ fn pick_any(
             })
             .or_else(garbage)
             .or_else(|| has_old.then(|| wanted(&is_old, &is_old))?)
+            .or_else(|| compaction::pick_neighbours(version, busy, room))
     };
     let mut choice = pick(room.usual(options));
     let mut activity = Activity::Compacting;

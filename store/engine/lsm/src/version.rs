@@ -22,6 +22,7 @@ pub(crate) use manifest::{
 };
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use crate::codec::Malformed;
@@ -37,6 +38,9 @@ pub(crate) struct Version {
     /// The bytes of the last level that level 0 rewrites if it goes straight there, or `None` if it
     /// should not. Set by [`crate::compaction::prepare`].
     pub(crate) append_cost: OnceLock<Option<u64>>,
+    /// The positions of the runs of small tables in the last level. Set by
+    /// [`crate::compaction::prepare`].
+    pub(crate) small_runs: OnceLock<Vec<Range<usize>>>,
 }
 
 impl Version {

@@ -9,7 +9,7 @@ use crate::version::TableFile;
 
 /// A table of the last level may end at a boundary from `1 / BOUNDARY_DIVISOR` of the full size.
 /// Smaller tables are also not worth a cut in the level above.
-const BOUNDARY_DIVISOR: u64 = 8;
+pub(crate) const BOUNDARY_DIVISOR: u64 = 8;
 
 /// Keys are sparse if they have less than `1 / SPARSE_DIVISOR` of the size of the table below them.
 const SPARSE_DIVISOR: u64 = 64;

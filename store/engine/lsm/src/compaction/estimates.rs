@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::neighbours::small_runs;
 use super::pick::small_bytes_max;
 use crate::range::KeyRange;
 use crate::table::{ReadPolicy, TableIter};
@@ -23,6 +24,9 @@ pub(crate) fn prepare(version: &Version, options: &LsmOptions) {
         let is_enough = frees_enough(version, file, options).unwrap_or(true);
         file.frees_enough.get_or_init(|| is_enough);
     }
+    version
+        .small_runs
+        .get_or_init(|| small_runs(version, options));
     let cost = append_cost(version, options);
     version.append_cost.get_or_init(|| cost);
 }

@@ -27,7 +27,7 @@
 //! When no job is running, the levels above the last are drained until
 //! they are small compared with it, because they may hold newer versions of its keys. The lowest
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
-//! and those due for another pass through the compaction filter.
+//! those due for another pass through the compaction filter, and [small neighbours](super::neighbours).
 //!
 //! A compaction whose output does not fit on the disk runs in [steps](super::steps). When disk space
 //! is low, rewrites for garbage have the highest priority.
@@ -85,8 +85,8 @@ impl Reservation {
 pub(crate) struct CompactionTask {
     /// The source level.
     pub(crate) from: usize,
-    /// The output level. It equals `from` when merging the newest tables of level 0 or rewriting a
-    /// single table.
+    /// The output level. It equals `from` when merging the newest tables of level 0 or small
+    /// neighbours, and when rewriting a single table.
     pub(crate) to: usize,
     /// Tables to merge, with their level.
     pub(crate) inputs: Vec<(usize, Arc<TableFile>)>,
@@ -445,7 +445,7 @@ fn unclaimed_tables<'a>(
     files.iter().filter(|file| is_available(file, busy))
 }
 
-fn is_available(file: &TableFile, busy: &[&Reservation]) -> bool {
+pub(super) fn is_available(file: &TableFile, busy: &[&Reservation]) -> bool {
     let number = file.meta().number;
     !busy.iter().any(|b| b.files.contains(&number)) && !file.damage.blocks_compactions()
 }

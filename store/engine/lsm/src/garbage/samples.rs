@@ -82,7 +82,7 @@ impl SampleCell {
             .map_or(0.0, |it| share(&it.findings.lock().states, states))
     }
 
-    pub(super) fn is_old(&self) -> bool {
+    pub(crate) fn is_old(&self) -> bool {
         self.0.get().is_some_and(|it| it.findings.lock().is_old)
     }
 

@@ -1,12 +1,12 @@
 //! Flushes that are forced leave many small tables in level 0: they are merged with each other, and
 //! what they delete stays deleted.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tinykv_env::{Prng, SimEnv};
 use tinykv_lsm::{Ingest, JobKind, Lsm, LsmOptions, SstWriter, WriteBatch};
 
-use crate::support::tiny;
+use crate::support::{rest, tiny};
 
 /// Small is up to 4 KiB; four tables make level 0 due.
 fn options() -> LsmOptions {
@@ -143,4 +143,32 @@ fn no_order_of_writes_ingests_flushes_and_merges_brings_an_old_value_back() {
             );
         }
     }
+}
+
+#[test]
+fn small_loaded_tables_are_merged_once_they_are_old() {
+    let env = SimEnv::new(1);
+    let lsm = Lsm::open(env.shared(), Path::new("/tree"), options()).expect("open");
+    let mut random = Prng::new(1);
+    for table in 0..60 {
+        let path = &PathBuf::from(format!("/loaded{table}.sst"));
+        let mut writer = SstWriter::create(&env.shared(), path, lsm.options()).expect("create");
+        let mut value = [0; 5 << 10];
+        random.fill(&mut value);
+        writer
+            .add(format!("a{table:03}").as_bytes(), &value)
+            .expect("add");
+        writer.finish().expect("finish");
+        let ingest = Ingest {
+            files: vec![path.to_owned()],
+            ..Ingest::default()
+        };
+        lsm.ingest(&ingest).expect("ingest");
+        lsm.settle().expect("settle");
+    }
+    let files = || -> usize { lsm.statistics().levels.iter().map(|it| it.files).sum() };
+    assert_eq!(files(), 60, "a load does not wait for merges");
+    rest(&env, &lsm);
+    assert!(files() <= 8, "{} tables", files());
+    assert!((0..60).all(|it| get(&lsm, &format!("a{it:03}")).is_some()));
 }
