@@ -11,7 +11,8 @@
 //! of this state is stored.
 //!
 //! A damaged [value file](crate::values) damages the tables that refer to it. Each lost value is a
-//! gap of one key, and rewriting the tables moves the other values out of the file.
+//! gap of one key, which any newer version of that key makes unnecessary. Rewriting the tables moves
+//! the other values out of the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -32,6 +33,9 @@ use crate::{Lsm, LsmError, Snapshot, values};
 const EXAMINE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// Interval between examinations of any other damaged table. A disk's errors may pass.
 const EXAMINE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// The offset of a gap that is a lost value. No block has it, so iterators skip none.
+const LOST_VALUE: Option<u64> = Some(u64::MAX);
 
 /// A table with confirmed damage, as of one examination. It keeps the file on disk.
 #[derive(Clone, Debug)]
@@ -181,10 +185,15 @@ impl Snapshot {
     /// empty `upper` means no upper bound. May open tables.
     pub fn lacks_range(&self, table: &DamagedTable, lower: &[u8], upper: &[u8]) -> bool {
         let gaps = || table.damage.gaps.iter();
+        let is_replaced = |gap: &Gap| {
+            gap.offset == LOST_VALUE && self.lookup(&gap.keys.start, ReadPolicy::FileOnly).is_ok()
+        };
         in_bounds(&table.file.meta().range, lower, upper)
             && gaps().any(|gap| in_bounds(&gap.keys, lower, upper))
             && self.state.version.locate(table.file.meta()).is_some()
-            && gaps().any(self.gap_filter(&table.file, lower, upper))
+            && gaps()
+                .filter(|gap| in_bounds(&gap.keys, lower, upper) && !is_replaced(gap))
+                .any(self.gap_filter(&table.file, lower, upper))
     }
 
     /// Like [`Snapshot::lacks_range`] for one key, but also `false` if a newer version is readable.
@@ -320,9 +329,8 @@ fn add_lost_values(
         }) {
             let keys =
                 KeyRange::half_open(Bytes::copy_from_slice(user), [user, &[0]].concat().into());
-            // No block has this offset, so iterators skip none.
             findings.gaps.push(Gap {
-                offset: Some(u64::MAX),
+                offset: LOST_VALUE,
                 keys,
             });
         }
