@@ -14,7 +14,7 @@ use tinykv_transaction::record::{Lock, Newest, Past, Value};
 use tinykv_transaction::{Command, ReadResult, Reader, Slot, Timestamp, decide, past_range};
 
 use crate::apply::is_garbage;
-use crate::raw::read::{Order, ReadTier, View, ViewError};
+use crate::raw::read::{Order, ReadTier, Values, View, ViewError};
 use crate::space;
 
 /// Maximum size of a scan at [`ReadTier::Memory`]. A larger one would delay its thread.
@@ -83,6 +83,18 @@ impl View<'_> {
         lock: Option<Bytes>,
         newest: Option<Bytes>,
     ) -> Result<KeyRead, ViewError> {
+        self.read_visible_part(reader, key, lock, newest, Values::Included)
+    }
+
+    /// Like [`View::read_visible`], but with [`Values::Omitted`] the value is empty and is not read.
+    fn read_visible_part(
+        &self,
+        reader: &Reader,
+        key: &[u8],
+        lock: Option<Bytes>,
+        newest: Option<Bytes>,
+        values: Values,
+    ) -> Result<KeyRead, ViewError> {
         let lock = lock.as_ref().map(Lock::decode).transpose();
         let newest = newest.as_ref().map(Newest::decode).transpose();
         let newest = newest.map_err(ValueError::from)?.unwrap_or_default();
@@ -94,6 +106,9 @@ impl View<'_> {
         Ok(match seen {
             ReadResult::Nothing | ReadResult::Replaced => KeyRead::Nothing,
             ReadResult::Locked(lock) => KeyRead::Locked(Box::new(lock)),
+            ReadResult::Value { commit, .. } if values == Values::Omitted => {
+                KeyRead::Value(Bytes::new(), commit)
+            }
             ReadResult::Value {
                 value: Value::Inline(value),
                 commit,
@@ -142,6 +157,7 @@ impl View<'_> {
         range: &KeyRange,
         order: Order,
         keys_max: usize,
+        values: Values,
     ) -> Result<Vec<(Bytes, KeyRead)>, ViewError> {
         let mut newest = self.records(Kind::Newest, range, order)?;
         let safe_point = self.machine_state()?.safe_point;
@@ -156,7 +172,8 @@ impl View<'_> {
                 Order::Reverse => heads.max(),
             };
             let Some(key) = next.cloned() else { break };
-            let shown = self.read_visible(reader, &key, locks.record(&key), newest.record(&key))?;
+            let (lock, version) = (locks.record(&key), newest.record(&key));
+            let shown = self.read_visible_part(reader, &key, lock, version, values)?;
             if matches!(shown, KeyRead::Nothing) {
                 newest.mark_if_garbage(&key, safe_point);
             }

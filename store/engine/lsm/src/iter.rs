@@ -23,7 +23,7 @@ use crate::snapshot::Snapshot;
 use crate::sweep::SkipCounter;
 use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
-use crate::values;
+use crate::values::{self, Part};
 use crate::version::TableFile;
 
 /// Maximum number of old versions to step over before seeking past the rest.
@@ -70,6 +70,9 @@ pub struct Iter {
     position: Position,
     key: Vec<u8>,
     value: Bytes,
+    part: Part,
+    /// The bytes of the current value that `value` lacks.
+    omitted_bytes: usize,
     /// The unreadable parts of tables, when salvaging. If `None`, damage is an error.
     losses: Option<Losses>,
     skips: SkipCounter,
@@ -98,6 +101,8 @@ impl Iter {
             position: Position::Start,
             key: Vec::new(),
             value: Bytes::new(),
+            part: Part::Whole,
+            omitted_bytes: 0,
             losses: None,
             skips: SkipCounter::default(),
             fetch,
@@ -106,6 +111,15 @@ impl Iter {
             } else {
                 NO_WAIT_BUDGET
             },
+        }
+    }
+
+    /// Makes the iterator read no value that is [stored beside the tree](crate::Lsm::separate_values).
+    /// [`Iter::value`] then returns only its [header](crate::CompactionFilter::header_bytes).
+    pub fn with_headers_only(self) -> Iter {
+        Iter {
+            part: Part::Header,
+            ..self
         }
     }
 
@@ -232,6 +246,11 @@ impl Iter {
         self.value.clone()
     }
 
+    /// Returns the length of the whole current value, also [with headers only](Iter::with_headers_only).
+    pub fn value_len(&self) -> usize {
+        self.value.len() + self.omitted_bytes
+    }
+
     /// Reports that the caller is skipping the current key, and that the tree's [compaction
     /// filter](crate::CompactionFilter) would drop it. A range in which reads skip many keys gets
     /// compacted.
@@ -252,6 +271,7 @@ impl Iter {
         self.position = position;
         self.budget = self.budget.saturating_sub(self.value.len());
         self.value = Bytes::new();
+        self.omitted_bytes = 0;
     }
 
     /// Moves forward past all versions of `self.key`.
@@ -296,7 +316,7 @@ impl Iter {
                 && let Some(value) =
                     self.resolve(self.merge.value(), self.merge.referring_table())?
             {
-                self.value = value;
+                (self.value, self.omitted_bytes) = value;
                 self.position = Position::AtForward;
                 self.skips.live += 1;
                 return Ok(true);
@@ -342,7 +362,7 @@ impl Iter {
                 && self.is_visible(sequence, kind)
                 && let Some(value) = self.resolve(value, table.as_ref())?
             {
-                self.value = value;
+                (self.value, self.omitted_bytes) = value;
                 self.position = Position::AtBackward;
                 self.skips.live += 1;
                 return Ok(true);
@@ -352,17 +372,22 @@ impl Iter {
         Ok(false)
     }
 
-    /// Returns the value of an entry of `self.key`, which is a reference if `table` is given. Returns
-    /// `None` if a salvaging iterator finds it lost.
+    /// Returns the value of an entry of `self.key`, which is a reference if `table` is given, and the
+    /// number of bytes omitted from it. Returns `None` if a salvaging iterator finds it lost.
     #[inline]
     fn resolve(
         &self,
         stored: Bytes,
         table: Option<&Arc<TableFile>>,
-    ) -> Result<Option<Bytes>, LsmError> {
+    ) -> Result<Option<(Bytes, usize)>, LsmError> {
         let Some(table) = table else {
-            return Ok(Some(stored));
+            return Ok(Some((stored, 0)));
         };
+        if self.part == Part::Header {
+            let (header, len) = values::header(table, &stored)?;
+            let omitted_bytes = len.saturating_sub(header.len());
+            return Ok(Some((header, omitted_bytes)));
+        }
         match (
             values::read(table, &self.key, &stored, self.fetch),
             &self.losses,
@@ -375,7 +400,7 @@ impl Iter {
                 );
                 Ok(None)
             }
-            (read, _) => read.map(Some),
+            (read, _) => read.map(|value| Some((value, 0))),
         }
     }
 

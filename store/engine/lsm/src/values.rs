@@ -46,6 +46,14 @@ pub(crate) struct ValueUse {
     pub(crate) used_bytes: u64,
 }
 
+/// The part of a large value that a read needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Whole,
+    /// The bytes that its reference holds.
+    Header,
+}
+
 impl<'a> Reference<'a> {
     /// Returns the reference in an entry, if the entry is a valid one.
     pub(crate) fn of(internal: &[u8], value: &'a [u8]) -> Option<Reference<'a>> {
@@ -97,6 +105,12 @@ pub(crate) fn locate<'a>(
     found.ok_or_else(|| {
         LsmError::corruption(&table.path(), 0, "a reference to an unknown value file")
     })
+}
+
+/// Returns the header and the length of the value to which an entry of `table` refers.
+pub(crate) fn header(table: &TableFile, encoded: &Bytes) -> Result<(Bytes, usize), LsmError> {
+    let (reference, _) = locate(table, encoded)?;
+    Ok((encoded.slice_ref(reference.header), reference.len as usize))
 }
 
 /// Reads the value to which an entry of `table` refers. Fails if `fetch` forbids a necessary wait.

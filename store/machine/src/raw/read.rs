@@ -185,19 +185,27 @@ impl View<'_> {
         self.get_part(space, key, Values::Included)
     }
 
-    /// Like [`View::get`], but with [`Values::Omitted`] a string may be returned as an empty one.
+    /// Like [`View::get`], but with [`Values::Omitted`] the payload is empty and is not read.
     pub fn get_part(
         &self,
         space: Space,
         key: &[u8],
         values: Values,
     ) -> Result<Option<StoredValue>, ViewError> {
-        let Some(stored) = self.get_stored(space, key)? else {
+        let stored = match values {
+            Values::Included => self.get_stored(space, key)?,
+            Values::Omitted => self.get_stored_header(space, key)?,
+        };
+        let Some(stored) = stored else {
             return Ok(None);
         };
         match (self.decode_live(&stored, &mut None)?, values) {
             (Some(value), Values::Included) => self.assemble(key, value).map(Some),
-            (value, _) => Ok(value.map(|it| StoredValue { paged: None, ..it })),
+            (value, _) => Ok(value.map(|it| StoredValue {
+                paged: None,
+                payload: Bytes::new(),
+                ..it
+            })),
         }
     }
 
@@ -351,6 +359,7 @@ impl View<'_> {
     }
 
     /// Calls `see` with each live user key of a range and its value, until `see` stops the scan.
+    /// With [`Values::Omitted`], the payload may be incomplete.
     pub(super) fn visit(
         &self,
         space: Space,
@@ -365,6 +374,9 @@ impl View<'_> {
         };
         let mut time = None;
         let mut iter = self.iter(&range.start, &range.end)?;
+        if values == Values::Omitted {
+            iter = iter.with_headers_only();
+        }
         loop {
             let more = match order {
                 Order::Forward => iter.next()?,
@@ -427,6 +439,18 @@ impl View<'_> {
         self.lookup(&space.engine_key(key))
     }
 
+    /// Like [`View::get_stored`], but the payload may be incomplete.
+    fn get_stored_header(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if space == Space::Plain {
+            self.check_key_unlocked(key)?;
+        }
+        let at = space.engine_key(key);
+        match self.depth {
+            ReadTier::Disk => Ok(self.snapshot.get_header(&at)?),
+            ReadTier::Memory => require_cached(self.snapshot.try_get_header(&at)?),
+        }
+    }
+
     /// Returns an iterator over engine keys. At [`ReadTier::Memory`], it does only a little work.
     pub(crate) fn iter(&self, start: &[u8], end: &[u8]) -> Result<Iter, LsmError> {
         match self.depth {
@@ -439,11 +463,7 @@ impl View<'_> {
     pub fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.depth {
             ReadTier::Disk => Ok(self.snapshot.get(engine_key)?),
-            ReadTier::Memory => match self.snapshot.try_get(engine_key)? {
-                Cached::Found(value) => Ok(Some(value)),
-                Cached::Missing => Ok(None),
-                Cached::NeedsRead => Err(ViewError::NotCached),
-            },
+            ReadTier::Memory => require_cached(self.snapshot.try_get(engine_key)?),
         }
     }
 
@@ -484,6 +504,15 @@ impl View<'_> {
         };
         let state = RegionState::decode(&state).map_err(|error| ReadError(error.to_string()))?;
         Ok(MachineState::decode(&state.machine)?)
+    }
+}
+
+/// Returns the result of a lookup, and fails if it needs the disk.
+fn require_cached(cached: Cached) -> Result<Option<Bytes>, ViewError> {
+    match cached {
+        Cached::Found(value) => Ok(Some(value)),
+        Cached::Missing => Ok(None),
+        Cached::NeedsRead => Err(ViewError::NotCached),
     }
 }
 

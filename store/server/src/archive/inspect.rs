@@ -39,7 +39,8 @@ impl ArchiveService {
         self.on_pool(move || {
             let mut response = ArchiveResponse::default();
             for range in archive::archived_ranges(&Bounds::ALL) {
-                response.has_data |= snapshot.iter(&range.start, &range.end)?.next()?;
+                let mut keys = snapshot.iter(&range.start, &range.end)?.with_headers_only();
+                response.has_data |= keys.next()?;
             }
             if !inspect.prefixes.is_empty() && !planted(Mutant::PrefixWithoutPrimaries) {
                 response.named_keys = named_keys(&snapshot, &inspect.prefixes)?;

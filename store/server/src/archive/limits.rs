@@ -102,9 +102,10 @@ fn measure(lsm: &Lsm, bounds: &Bounds<'_>, limit: u64) -> Result<Usage, ServeErr
         + lsm.live_in_memory(&range.start, &range.end).bytes;
     let (mut confirmed, needed) = (0, limit.min(CONFIRMED_BYTES_MAX));
     if bytes > limit {
-        let mut iter = lsm.snapshot().iter_once(&range.start, &range.end)?;
+        let iter = lsm.snapshot().iter_once(&range.start, &range.end)?;
+        let mut iter = iter.with_headers_only();
         while confirmed <= needed && iter.next()? {
-            confirmed += (iter.key().len() + iter.value().len()) as u64;
+            confirmed += (iter.key().len() + iter.value_len()) as u64;
         }
     }
     Ok(Usage {

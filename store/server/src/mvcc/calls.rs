@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::mvcc::{KeyRange, KeyRead};
-use tinykv_machine::raw::read::Order;
+use tinykv_machine::raw::read::{Order, Values};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal, RollbackReason, Secondaries, Status};
 use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutation, Prewrite};
@@ -63,7 +63,7 @@ impl Call for pb::BatchGetRequest {
         let reader = build_reader(self.context.as_ref(), self.version, false)?;
         let shown = calls.read_keys(&to, reader, self.keys).await?;
         Ok(pb::BatchGetResponse {
-            pairs: pairs_to_proto(shown, false),
+            pairs: pairs_to_proto(shown),
             ..pb::BatchGetResponse::default()
         })
     }
@@ -92,12 +92,17 @@ impl Call for pb::ScanRequest {
         };
         let range = KeyRange { lower, upper };
         let keys_max = limits::scan_keys_max(self.limit);
+        let values = if self.key_only {
+            Values::Omitted
+        } else {
+            Values::Included
+        };
         let shown = calls
-            .read_range(&to, reader, range, order, keys_max)
+            .read_range(&to, reader, range, order, keys_max, values)
             .await?;
         limits::check_scan(self.limit, shown.len())?;
         Ok(pb::ScanResponse {
-            pairs: pairs_to_proto(shown, self.key_only),
+            pairs: pairs_to_proto(shown),
             ..pb::ScanResponse::default()
         })
     }
@@ -519,7 +524,7 @@ fn fill_status(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatu
     response.set_action(action);
 }
 
-fn pairs_to_proto(shown: Vec<(Bytes, KeyRead)>, key_only: bool) -> Vec<pb::KvPair> {
+fn pairs_to_proto(shown: Vec<(Bytes, KeyRead)>) -> Vec<pb::KvPair> {
     let pair = |(key, shown): (Bytes, KeyRead)| match shown {
         KeyRead::Nothing => None,
         KeyRead::Locked(lock) => Some(pb::KvPair {
@@ -529,7 +534,7 @@ fn pairs_to_proto(shown: Vec<(Bytes, KeyRead)>, key_only: bool) -> Vec<pb::KvPai
         }),
         KeyRead::Value(value, _) => Some(pb::KvPair {
             key,
-            value: if key_only { Bytes::new() } else { value },
+            value,
             error: None,
         }),
     };

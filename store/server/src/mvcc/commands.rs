@@ -10,7 +10,7 @@ use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::mvcc::{KeyRange, KeyRead};
 use tinykv_machine::raw::plan;
-use tinykv_machine::raw::read::{Order, View, ViewError};
+use tinykv_machine::raw::read::{Order, Values, View, ViewError};
 use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::traffic::Traffic;
@@ -87,12 +87,13 @@ impl MvccService {
         range: KeyRange,
         order: Order,
         keys_max: usize,
+        values: Values,
     ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         let wanted = ReadKeys::Range(range.clone());
         let to = self.register_read(*to, reader.version, &wanted).await?;
         let read = move |view: &View<'_>| {
             view.check_version(reader.version)?;
-            view.read_range(&reader, &range, order, keys_max)
+            view.read_range(&reader, &range, order, keys_max, values)
         };
         self.read(
             &to.target,

@@ -154,7 +154,7 @@ impl Walk {
         let Some((resume, range)) = self.resume.take().zip(range) else {
             return Ok(Vec::new());
         };
-        let mut iter = snapshot.iter(&range.start, &range.end)?;
+        let mut iter = snapshot.iter(&range.start, &range.end)?.with_headers_only();
         iter.seek(resume.as_ref().max(&range.start))?;
         let (mut garbage, mut bytes, mut count) = (Vec::new(), 0, 0);
         while iter.valid() && count < STEP_GENERATIONS_MAX && bytes < STEP_BYTES_MAX {

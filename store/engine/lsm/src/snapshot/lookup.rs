@@ -8,7 +8,7 @@ use super::Snapshot;
 use crate::LsmError;
 use crate::key;
 use crate::table::{Lookup, PointReader, ReadPolicy, Table};
-use crate::values;
+use crate::values::{self, Part};
 use crate::version::TableFile;
 
 /// The result of a lookup that does not wait for a disk.
@@ -57,6 +57,27 @@ impl Snapshot {
         self.lookup(key, ReadPolicy::NoWait)
     }
 
+    /// Like [`Snapshot::get`], but returns only the [header](crate::CompactionFilter::header_bytes) of a
+    /// value that is [stored beside the tree](crate::Lsm::separate_values).
+    ///
+    /// # Errors
+    /// Same as [`Snapshot::get`].
+    pub fn get_header(&self, key: &[u8]) -> Result<Option<Bytes>, LsmError> {
+        match self.lookup_part(key, ReadPolicy::Read, Part::Header)? {
+            Cached::Found(value) => Ok(Some(value)),
+            Cached::Missing => Ok(None),
+            Cached::NeedsRead => unreachable!("a lookup that may read does"),
+        }
+    }
+
+    /// Like [`Snapshot::try_get`], but returns what [`Snapshot::get_header`] does.
+    ///
+    /// # Errors
+    /// Same as [`Snapshot::try_get`].
+    pub fn try_get_header(&self, key: &[u8]) -> Result<Cached, LsmError> {
+        self.lookup_part(key, ReadPolicy::NoWait, Part::Header)
+    }
+
     /// Prefetches the memory for a later lookup of `key`. Lookups mostly wait for memory, and
     /// announcing several keys together overlaps those waits.
     pub fn announce(&self, key: &[u8]) {
@@ -74,7 +95,7 @@ impl Snapshot {
         order.sort_by(|&a, &b| keys[a].as_ref().cmp(keys[b].as_ref()));
         let mut asked: Vec<KeyLookup<'_>> = order
             .iter()
-            .map(|&index| KeyLookup::new(keys[index].as_ref(), self.sequence))
+            .map(|&index| KeyLookup::new(keys[index].as_ref(), self.sequence, Part::Whole))
             .collect();
         for asked in &mut asked {
             asked.answer = self.search_memtables(asked)?;
@@ -91,7 +112,11 @@ impl Snapshot {
     }
 
     pub(crate) fn lookup(&self, user: &[u8], fetch: ReadPolicy) -> Result<Cached, LsmError> {
-        let mut asked = KeyLookup::new(user, self.sequence);
+        self.lookup_part(user, fetch, Part::Whole)
+    }
+
+    fn lookup_part(&self, user: &[u8], fetch: ReadPolicy, part: Part) -> Result<Cached, LsmError> {
+        let mut asked = KeyLookup::new(user, self.sequence, part);
         asked.answer = self.search_memtables(&mut asked)?;
         if asked.answer.is_none() {
             self.search_tables(std::slice::from_mut(&mut asked), fetch)?;
@@ -163,6 +188,7 @@ impl Snapshot {
 struct KeyLookup<'a> {
     user: &'a [u8],
     sequence: u64,
+    part: Part,
     /// The internal key to seek, built when the first table is searched.
     seek: Option<Vec<u8>>,
     /// The sequence number of the newest range delete that covers the key in the sources searched
@@ -172,10 +198,11 @@ struct KeyLookup<'a> {
 }
 
 impl<'a> KeyLookup<'a> {
-    fn new(user: &'a [u8], sequence: u64) -> KeyLookup<'a> {
+    fn new(user: &'a [u8], sequence: u64, part: Part) -> KeyLookup<'a> {
         KeyLookup {
             user,
             sequence,
+            part,
             seek: None,
             cover: 0,
             answer: None,
@@ -212,6 +239,9 @@ impl<'a> KeyLookup<'a> {
         self.answer = match getter.get(self.user, seek)? {
             Lookup::Found(found) => Some(resolve_version(found.sequence, found.value, self.cover)),
             Lookup::Reference { sequence, .. } if sequence <= self.cover => Some(Cached::Missing),
+            Lookup::Reference { encoded, .. } if self.part == Part::Header => {
+                Some(Cached::Found(values::header(file, &encoded)?.0))
+            }
             Lookup::Reference { encoded, .. } => {
                 Some(match values::read(file, self.user, &encoded, fetch) {
                     Err(error) if error.is_would_block() && !fetch.may_wait() => Cached::NeedsRead,

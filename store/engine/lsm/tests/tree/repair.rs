@@ -247,3 +247,32 @@ fn damage_in_a_value_file_is_found_salvaged_and_repaired() {
     }
     assert!(lost_in_all > 0);
 }
+
+#[test]
+fn a_newer_version_replaces_a_lost_value() {
+    let clean = filled_with("current".len());
+    let mut replaced = 0;
+    for (path, len) in files(&clean, ".sst") {
+        let env = clean.duplicate();
+        env.flip(&path, len / 4, 4).expect("flip");
+        let lsm = open(&env);
+        let is_lost = |number: &u64| lsm.snapshot().get(&key(*number)).is_err();
+        let lost = Vec::from_iter((0..KEYS).filter(is_lost));
+        let has_key = |number: &u64| lsm.snapshot().get_header(&key(*number)).is_ok();
+        if lost.is_empty() || !lost.iter().all(has_key) {
+            continue;
+        }
+        let is_lacking = || {
+            let tables = lsm.examine().expect("examined");
+            tables
+                .iter()
+                .any(|it| lsm.snapshot().lacks_range(it, b"", b""))
+        };
+        assert!(is_lacking());
+        write(&lsm, lost.into_iter(), "current");
+        assert!(!is_lacking());
+        repair(&lsm);
+        replaced += 1;
+    }
+    assert!(replaced > 0);
+}

@@ -13,7 +13,7 @@ const SCAN_KEYS_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: u64 = 32 << 20;
 
 /// Returns a boundary near the middle of the region by size, or `None` if no boundary leaves data
-/// on both sides. Reads index blocks and, for a small region, its data.
+/// on both sides. Reads index blocks and, for a small region, its keys.
 ///
 /// A region holds several kinds of data, each in its own engine range. The middle of the largest
 /// range is used. If others are large too, later splits divide them.
@@ -58,13 +58,13 @@ fn middle_by_scan(
     range: &KeyRange,
 ) -> Result<Option<RoutingKey>, LsmError> {
     let snapshot = lsm.snapshot();
-    let mut iter = snapshot.iter(&range.start, &range.end)?;
+    let mut iter = snapshot.iter(&range.start, &range.end)?.with_headers_only();
     // Each key, with the number of bytes before it.
     let mut keys: Vec<(Bytes, u64)> = Vec::new();
     let mut bytes = 0;
     while keys.len() < SCAN_KEYS_MAX && bytes < SCAN_BYTES_MAX && iter.next()? {
         keys.push((Bytes::copy_from_slice(iter.key()), bytes));
-        bytes += (iter.key().len() + iter.value().len()) as u64;
+        bytes += (iter.key().len() + iter.value_len()) as u64;
     }
     // Skip the first key, because a split there would leave the lower part empty.
     let candidates = keys.get(1..).unwrap_or_default();
