@@ -88,6 +88,7 @@ mod recovered;
 mod runs;
 mod scan;
 mod segment;
+mod size;
 mod spill;
 mod stored;
 mod tail;

@@ -1,5 +1,5 @@
 //! Log maintenance: recycles dead segments, copies live records out of old segments, reserves
-//! space, and advances the watermark of an idle log.
+//! or returns space, and advances the watermark of an idle log.
 //!
 //! The order of the steps is essential (invariant 9). A segment's records are either made obsolete
 //! by newer records or replaced by copies, and neither may be synced yet. Maintenance therefore
@@ -47,8 +47,9 @@ impl Wal {
             let prepared = self.prepare_spare();
             record_if_transient(prepared, &mut maintenance)?;
         }
-        self.index.lock().file_bytes =
-            u64::from(self.pool.file_count()) * u64::from(self.options.segment_bytes);
+        let trimmed = self.trim();
+        record_if_transient(trimmed, &mut maintenance)?;
+        self.index.lock().file_bytes = self.pool.file_bytes();
         Ok(maintenance)
     }
 
@@ -102,10 +103,10 @@ impl Wal {
         let numbers: Vec<u32> = self.index.lock().segments.keys().copied().collect();
         let mut oldest = self.oldest;
         let mut copied = 0;
+        let target = self.segments_target();
         for (i, pair) in numbers.windows(2).enumerate() {
             let [number, next] = [pair[0], pair[1]];
-            let crowded =
-                numbers.len() - i > self.options.segments_target as usize || number <= damaged;
+            let crowded = numbers.len() - i > target as usize || number <= damaged;
             let mut alive = LiveRecords::from_segment(&self.index.lock(), number, crowded);
             alive.has_any &= !planted(Mutant::RecycledBeforeCopied) || !alive.pins.is_empty();
             if alive.has_any {
@@ -157,7 +158,7 @@ impl Wal {
     /// dead, because otherwise the copying would never end.
     fn is_copying_urgent(&self, number: u32, used: usize) -> bool {
         let half = used as u64 * self.segment_len(number) / 2;
-        let urgent = (self.options.segments_target + self.options.segments_max) / 2;
+        let urgent = (self.segments_target() + self.segments_limit()) / 2;
         used > urgent as usize && self.index.lock().entry_bytes() <= half
     }
 

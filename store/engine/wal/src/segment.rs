@@ -3,6 +3,9 @@
 //! A segment file is zero-filled once and never changes size, so that `fdatasync` has no metadata
 //! to commit. When its segment is dead, the file is kept unchanged for reuse, unless it has another size than
 //! new segments.
+//!
+//! A surplus file is truncated instead of removed. Frames record the number of files, and recovery
+//! reports a missing one as damage.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,11 +35,14 @@ pub(crate) struct Spare {
     /// The number of leading bytes known to be allocated. The file is ready when this equals the
     /// segment size.
     pub(crate) filled: u32,
+    /// Whether the file is known to take no space.
+    pub(crate) is_empty: bool,
 }
 
 impl Spare {
     /// Fills the next `bytes` bytes with zeros and syncs them.
     fn fill(&mut self, bytes: u32, segment_bytes: u32) -> io::Result<()> {
+        self.is_empty = false;
         if self.filled == 0 {
             // Set the length of new files too. For a file that grows as it is filled, xfs
             // preallocates the same amount again beyond its end, and keeps that space after a power
@@ -144,8 +150,34 @@ impl Pool {
 
     /// Adds an unused file to the pool.
     pub(crate) fn add(&mut self, file: FileHandle, filled: u32) {
-        self.spare.push(Spare { file, filled });
-        self.spare.sort_by_key(|spare| spare.filled);
+        self.spare.push(Spare {
+            file,
+            filled,
+            is_empty: false,
+        });
+        self.sort();
+    }
+
+    /// Returns the space that the segment files take, in use or spare.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        let empty = self.spare.iter().filter(|it| it.is_empty).count() as u64;
+        (u64::from(self.files) - empty) * u64::from(self.segment_bytes)
+    }
+
+    /// Frees the space of one spare file, if more than `kept` take space.
+    pub(crate) fn trim(&mut self, kept: usize) -> io::Result<()> {
+        let surplus = self.spare.len().saturating_sub(kept);
+        if let Some(spare) = self.spare[..surplus].iter_mut().find(|it| !it.is_empty) {
+            // After an error, the file's length is unknown.
+            spare.filled = 0;
+            spare.file.set_len(0)?;
+            spare.is_empty = true;
+        }
+        Ok(())
+    }
+
+    fn sort(&mut self) {
+        self.spare.sort_by_key(|it| (it.filled, !it.is_empty));
     }
 
     /// Takes a ready file from the pool and assigns it to segment `number`.
@@ -179,7 +211,7 @@ impl Pool {
     pub(crate) fn prepare(&mut self) -> io::Result<()> {
         let at = self.find_or_create_unready()?;
         let filled = self.spare[at].fill(FILL_BYTES, self.segment_bytes);
-        self.spare.sort_by_key(|spare| spare.filled);
+        self.sort();
         filled
     }
 
@@ -190,9 +222,10 @@ impl Pool {
         Ok(self.spare.remove(at))
     }
 
+    /// Returns the fullest unready file, so that one is finished before the next takes space.
     fn find_or_create_unready(&mut self) -> io::Result<usize> {
         let unready = |spare: &Spare| spare.filled < self.segment_bytes;
-        match self.spare.iter().position(unready) {
+        match self.spare.iter().rposition(unready) {
             Some(at) => Ok(at),
             None => self.create().map(|()| 0),
         }
@@ -215,7 +248,12 @@ impl Pool {
             return Err(error);
         }
         self.files += 1;
-        self.spare.insert(0, Spare { file, filled: 0 });
+        let spare = Spare {
+            file,
+            filled: 0,
+            is_empty: true,
+        };
+        self.spare.insert(0, spare);
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ mod frames;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_env::{Env, ErrorClass, classify};
@@ -53,6 +54,10 @@ pub struct Wal {
     pub(crate) busy: bool,
     /// Whether the last batch that needed a new segment was rejected for lack of one.
     was_full: bool,
+    /// See [`Wal::set_short_of_space`].
+    pub(crate) is_short_of_space: bool,
+    /// The time at which the current segment began.
+    pub(crate) segment_entered_at: Duration,
     /// Whether a caller is filling a spare file.
     pub(crate) is_filling: bool,
     /// Dead segments that readers may still be using.
@@ -323,6 +328,11 @@ impl Wal {
         WalOptions::payload_max(self.options.segment_bytes)
     }
 
+    /// Returns the options that the log was opened with.
+    pub fn options(&self) -> &WalOptions {
+        &self.options
+    }
+
     /// Returns the size and positions of the log.
     pub fn status(&self) -> WalStatus {
         WalStatus {
@@ -335,9 +345,9 @@ impl Wal {
     }
 
     /// Returns whether less than three quarters of [`WalOptions::segments_max`] are in use, and no
-    /// batch is waiting for a segment.
+    /// batch is waiting for a segment. The limit is lower on a [short](Wal::set_short_of_space) disk.
     pub fn has_room_to_spare(&self) -> bool {
-        !self.was_full && 4 * self.status().segments_used < 3 * self.options.segments_max
+        !self.was_full && 4 * self.status().segments_used < 3 * self.segments_limit()
     }
 
     /// Returns whether the writer rejects all calls because a sync failed.
@@ -353,6 +363,7 @@ impl Wal {
         pool: Pool,
     ) -> Wal {
         Wal {
+            segment_entered_at: env.now(),
             env,
             dir: dir.to_owned(),
             options,
@@ -369,6 +380,7 @@ impl Wal {
             durable_watermark: Position::default(),
             busy: false,
             was_full: false,
+            is_short_of_space: false,
             is_filling: false,
             retired: Vec::new(),
             failed: None,
@@ -402,6 +414,7 @@ impl Wal {
             },
         );
         self.current = Some(segment);
+        self.segment_entered_at = self.env.now();
         self.end.offset = 0;
     }
 

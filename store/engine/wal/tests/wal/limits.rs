@@ -2,6 +2,7 @@
 //! (D4, D8).
 
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_env::{Call, CrashMode, DirEntry, Env, Fault, SystemError};
@@ -291,6 +292,44 @@ fn a_full_log_is_freed_by_a_truncation() {
         .entries(GROUP, LogIndex(1), LogIndex(2), 100)
         .expect_err("cut off");
     assert!(matches!(error, ReadError::Truncated { .. }), "{error}");
+}
+
+#[test]
+fn an_idle_log_and_one_on_a_short_disk_return_their_space() {
+    for is_idle in [true, false] {
+        let life = Life::new(3);
+        let (mut wal, _) = open(&life);
+        wal.append(&birth(GROUP)).expect("append");
+        let appended = (1..).take_while(|it| wal.append(&entries(GROUP, *it, 1, 3000)).is_ok());
+        let last = appended.count() as u64;
+        let upto = entry(last, 0).id;
+        let truncated = Record::Truncated { group: GROUP, upto };
+        wal.append(&Batch::from(vec![truncated])).expect("append");
+        let segments = |wal: &mut Wal| {
+            for _ in 0..20 {
+                wal.maintain().expect("maintain");
+            }
+            let files = life.env.list_dir(Path::new(DIR)).expect("list");
+            let bytes: u64 = files.iter().map(|it| it.len).sum();
+            assert_eq!(bytes >> 14, wal.reader().file_bytes() >> 14);
+            bytes >> 14
+        };
+        assert!(segments(&mut wal) >= 8);
+        if is_idle {
+            life.env.advance(Duration::from_secs(120));
+        } else {
+            wal.set_short_of_space(true);
+        }
+        assert!(segments(&mut wal) <= 4);
+
+        // The emptied files are no damage, and are filled again when they are needed.
+        drop(wal);
+        let (mut wal, _) = open(&life);
+        for index in 1..25 {
+            wal.append(&entries(GROUP, last + index, 1, 3000))
+                .expect("append");
+        }
+    }
 }
 
 #[test]
