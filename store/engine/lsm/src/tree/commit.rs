@@ -110,12 +110,16 @@ impl Inner {
             .collect()
     }
 
-    /// Starts a new MANIFEST if the current one has reached its size limit.
+    /// Starts a new MANIFEST if the current one has reached its size limit. If the disk has no room for it,
+    /// the old one keeps growing, because the next edit may be the one that frees space.
     fn roll_if_large(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
         if manifest.size() < self.options.manifest_bytes_max || !manifest.is_mostly_edits() {
             return Ok(());
         }
-        self.roll(manifest)
+        match self.roll(manifest) {
+            Err(error) if error.is_disk_full() && !error.is_final() => Ok(()),
+            result => result,
+        }
     }
 
     /// Starts a new MANIFEST from the state in memory.
