@@ -152,6 +152,8 @@ impl Mutant {
             Mutant::StoresUnasked => "M14, M16",
             Mutant::UnconfirmedVoterRemoved => "M10",
             Mutant::RoomIgnored | Mutant::LowStoreUnrelieved => "M17",
+            Mutant::ConstantReserve | Mutant::FullMajorityIgnored => "D8",
+            Mutant::FlushTakesAll | Mutant::CompactionOnlyWhole | Mutant::ValuesNotWeighed => "L12",
             Mutant::FailedOpenReported => "M18",
             Mutant::TokenBeforeClaim => "K9",
             Mutant::ClaimReused => "K9",

@@ -356,6 +356,16 @@ pub enum Mutant {
     RoomIgnored,
     /// A store that is low on space keeps its replicas.
     LowStoreUnrelieved,
+    /// The reserve is a constant, which ignores the size of a step and the contents of memtables.
+    ConstantReserve,
+    /// A leader accepts new data although a majority of its region's stores are full.
+    FullMajorityIgnored,
+    /// A flush writes all immutable memtables to one table, however large.
+    FlushTakesAll,
+    /// A compaction that does not fit is not divided into steps.
+    CompactionOnlyWhole,
+    /// Tables are cut by their own size, without the values to which they refer.
+    ValuesNotWeighed,
     /// A leader that fails to open its region reports it at once, which repeats the attempt.
     FailedOpenReported,
     /// A lock's token is allocated before its key is claimed.
@@ -602,6 +612,11 @@ impl Mutant {
         Mutant::UnconfirmedVoterRemoved,
         Mutant::RoomIgnored,
         Mutant::LowStoreUnrelieved,
+        Mutant::ConstantReserve,
+        Mutant::FullMajorityIgnored,
+        Mutant::FlushTakesAll,
+        Mutant::CompactionOnlyWhole,
+        Mutant::ValuesNotWeighed,
         Mutant::FailedOpenReported,
         Mutant::TokenBeforeClaim,
         Mutant::ClaimReused,

@@ -312,7 +312,11 @@ impl Builder<'_> {
     }
 
     fn add(&mut self, internal: &[u8], value: Value<'_>) -> Result<(), LsmError> {
-        let used_bytes = self.values.used_bytes();
+        let used_bytes = if planted(Mutant::ValuesNotWeighed) {
+            0
+        } else {
+            self.values.used_bytes()
+        };
         let mut full = |writer: &TableWriter| {
             self.cut.is_due(
                 self.output.alignment,

@@ -148,12 +148,7 @@ pub(crate) fn run(
     };
     inner.commit_or_remove(edit, added, memtables, None)?;
     inner.counters.record_flush(&report);
-    inner.survey.on_flush();
-    for range in tombstones.iter() {
-        inner
-            .survey
-            .on_resized([range.start.clone(), range.end.clone()]);
-    }
+    inner.survey.on_flush(&tombstones);
     Ok(report)
 }
 

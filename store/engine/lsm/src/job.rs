@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use tinykv_mutants::{Mutant, planted};
 use tinykv_sync::atomic::Ordering;
 
 use crate::LsmError;
@@ -167,7 +169,8 @@ pub(crate) fn plan_flush(inner: &Arc<Inner>) -> Option<Job> {
     let mut bytes = 0;
     for memtable in state.immutables.iter().rev() {
         bytes += memtable.bytes();
-        if !memtables.is_empty() && bytes > inner.options.table_weight_max() {
+        let is_full = !memtables.is_empty() && bytes > inner.options.table_weight_max();
+        if is_full && !planted(Mutant::FlushTakesAll) {
             break;
         }
         memtables.push(Arc::clone(memtable));
@@ -349,7 +352,8 @@ fn claim_compaction(
     };
     let choice = pick(inner, &version, &jobs.reservations(), room, pending_from)?;
     let claim = jobs.claim(inner, choice.reservation());
-    let compaction = Arc::new(Compaction::new(choice, version, claim));
+    let output = inner.space.begin_output(choice.output_bytes());
+    let compaction = Arc::new(Compaction::new(choice, version, claim, output));
     jobs.shared.retain(|shared| shared.strong_count() > 0);
     jobs.shared.push(Arc::downgrade(&compaction));
     Some(compaction)
@@ -416,9 +420,12 @@ impl Job {
         if !matches!(self.work, Work::Purge) {
             inner.repair_manifest()?;
         }
+        // A compaction's output counts as borrowed until its inputs are removed.
+        let mut _output = None;
         let done = match self.work {
             Work::Flush { memtables, _claim } => flush::run(&inner, &memtables, pause),
             Work::Compaction { compaction, _seat } => {
+                _output = Some(Arc::clone(&compaction.output));
                 let done = compaction.run(&inner, pause);
                 if done.as_ref().is_err_and(LsmError::is_disk_full) {
                     let bytes = compaction.task.output_bytes();

@@ -37,6 +37,8 @@ const MEMTABLE_DIVISOR: u64 = 16;
 const TREE_DIVISOR: u64 = 8;
 /// A portion of deletes fills `1 / PORTION_DIVISOR` of a memtable.
 const PORTION_DIVISOR: u64 = 8;
+/// Interval between checks of whether a waiting portion may be flushed.
+pub(crate) const PORTION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The tables that a flush removes, and the range tombstones that are still needed.
 pub(crate) struct CoveredTables {
@@ -139,7 +141,10 @@ pub(crate) fn waiting_portions(inner: &Inner) -> u64 {
 /// Seals the active memtable if it holds the next portion, or if its delete timer has expired and its
 /// deletes free enough space.
 pub(crate) fn rotate_if_due(inner: &Inner) {
+    // A portion that does not fit stays in memory. Its flush would take the last space, without which
+    // not even a range delete takes effect.
     if waiting_portions(inner) > 0
+        && space::spare_bytes(inner, space::available_bytes(inner)) > 0
         && inner.state().immutables.is_empty()
         && !garbage::is_pending(inner)
     {

@@ -8,6 +8,8 @@
 //! Every kind of work has a *step* that writes at most two tables (L12). Larger compactions leave the
 //! last space alone, so that the caller's reserve is not mistaken for used up while they run.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tinykv_sync::Mutex;
@@ -17,7 +19,7 @@ use crate::tree::Inner;
 use crate::version::Version;
 use crate::{Lsm, LsmOptions, reclaim};
 
-/// Space equal to `1 / SLACK_DIVISOR` of a memtable is reserved for the log and the MANIFEST.
+/// Space equal to `1 / SLACK_DIVISOR` of a table is kept for the log, the MANIFEST and errors of estimates.
 const SLACK_DIVISOR: u64 = 4;
 /// A disk counts as nearly full when this many full-size tables do not fit.
 const LOW_SPACE_TABLES: u64 = 4;
@@ -36,6 +38,33 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct SpaceTracker {
     backoff: Mutex<Option<NoSpaceBackoff>>,
     activity: Mutex<Activity>,
+    /// The sum of all [`Output`]s.
+    output_bytes: Arc<AtomicU64>,
+}
+
+/// The bytes that a compaction has written. They count as borrowed until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Output {
+    total: Arc<AtomicU64>,
+    bytes: AtomicU64,
+    /// The estimate of the whole output. The caller counts bytes before their compression.
+    bytes_max: u64,
+}
+
+impl Output {
+    pub(crate) fn add(&self, bytes: u64) {
+        if self.bytes.load(Ordering::Relaxed) < self.bytes_max {
+            self.bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.total.fetch_add(bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Output {
+    fn drop(&mut self) {
+        self.total
+            .fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
+    }
 }
 
 /// The result of the latest search for a compaction.
@@ -106,6 +135,15 @@ impl SpaceTracker {
         *self.backoff.lock() = None;
     }
 
+    /// Begins to count the output of a compaction, which is estimated at `bytes_max`.
+    pub(crate) fn begin_output(&self, bytes_max: u64) -> Arc<Output> {
+        Arc::new(Output {
+            total: Arc::clone(&self.output_bytes),
+            bytes: AtomicU64::new(0),
+            bytes_max,
+        })
+    }
+
     pub(crate) fn set_activity(&self, activity: Activity) {
         *self.activity.lock() = activity;
     }
@@ -129,10 +167,22 @@ impl Lsm {
         spare_bytes(&self.inner, available_bytes(&self.inner))
     }
 
+    /// Returns the space that running compactions have taken, and will return when they remove their inputs.
+    pub fn borrowed_bytes(&self) -> u64 {
+        self.inner.space.output_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the [spare space](Lsm::spare_bytes) with which the tree can always compact, and free the
     /// space of deleted data. A caller that must be able to delete stops adding data above it.
     pub fn step_bytes(&self) -> u64 {
         step_bytes(&self.inner.state().version, &self.inner.options)
+    }
+
+    /// Returns the size of the largest table, with the large values to which it refers. Visits every table.
+    pub fn largest_table_bytes(&self) -> u64 {
+        let state = self.inner.state();
+        let weights = state.version.files().map(|(_, file)| file.weight());
+        weights.max().unwrap_or(0)
     }
 
     /// Returns the number of portions of writes that wait in memory because the disk has no room for a
@@ -181,8 +231,10 @@ pub(crate) fn compaction_budget(inner: &Inner) -> u64 {
 
 /// Returns the part of the `available` space that flushes, the log and the MANIFEST do not need.
 pub(crate) fn spare_bytes(inner: &Inner, available: u64) -> u64 {
-    let kept = unflushed_bytes(&inner.state()) + inner.options.memtable_bytes_max / SLACK_DIVISOR;
-    available.saturating_sub(kept)
+    let (state, options) = (inner.state(), &inner.options);
+    let largest = step_bytes(&state.version, options) / STEP_TABLES;
+    let slack = largest.max(options.memtable_bytes_max) / SLACK_DIVISOR;
+    available.saturating_sub(unflushed_bytes(&state) + slack)
 }
 
 /// Returns the space to reserve for flushes, which take priority over compactions.

@@ -248,9 +248,9 @@ impl Lsm {
     /// compaction that is waiting for disk space, or a search for garbage.
     pub fn work_due_in(&self) -> Option<Duration> {
         let due = reclaim::time_until_delete_flush(&self.inner);
-        let waits = self.waits_for_space() || self.waiting_portions() > 0;
-        let checked = waits.then_some(space::CHECK_INTERVAL);
-        [due, checked, self.inner.survey.due_in(&self.inner)]
+        let checked = self.waits_for_space().then_some(space::CHECK_INTERVAL);
+        let portion = (self.waiting_portions() > 0).then_some(reclaim::PORTION_CHECK_INTERVAL);
+        [due, checked, portion, self.inner.survey.due_in(&self.inner)]
             .into_iter()
             .flatten()
             .min()

@@ -113,9 +113,12 @@ impl CompactionTask {
 
     /// Returns the estimated output size in bytes.
     pub(crate) fn output_bytes(&self) -> u64 {
+        if let Some(file) = self.rewritten() {
+            return file.live_bytes();
+        }
         let written = self.inputs.iter().filter(|_| !self.is_move);
         written
-            .map(|(_, file)| file.live_bytes())
+            .map(|(_, file)| file.merged_bytes())
             .sum::<u64>()
             .saturating_sub(self.spared_bytes)
     }
@@ -484,7 +487,7 @@ fn pick_in_level(
                 )?;
                 let dragged: u64 = task.inputs[oldest.len()..]
                     .iter()
-                    .map(|(_, it)| it.live_bytes())
+                    .map(|(_, it)| it.merged_bytes())
                     .sum();
                 task.spared_bytes = dragged.saturating_sub(cost);
                 Some(task)

@@ -27,6 +27,7 @@ use crate::iter::{LevelIter, Merge, Source};
 use crate::job::{JobReport, RangeClaim};
 use crate::pace;
 use crate::range::KeyRange;
+use crate::space::Output;
 use crate::table::{ReadPolicy, TableSettings};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
@@ -42,6 +43,7 @@ type Tables = Vec<(usize, Arc<TableFile>)>;
 #[derive(Debug)]
 pub(crate) struct Compaction {
     pub(crate) task: CompactionTask,
+    pub(crate) output: Arc<Output>,
     /// The version the choice was made from.
     version: Arc<Version>,
     /// The plan, computed by the first thread that runs the compaction.
@@ -102,9 +104,11 @@ impl Compaction {
         choice: CompactionTask,
         version: Arc<Version>,
         claim: RangeClaim,
+        output: Arc<Output>,
     ) -> Compaction {
         Compaction {
             task: choice,
+            output,
             version,
             plan: OnceLock::new(),
             progress: Mutex::new(Progress {
@@ -377,6 +381,7 @@ impl Compaction {
                 && below.all(|level| self.version.find(level, user).is_none())
         };
         let mut wrote = |bytes| {
+            self.output.add(bytes);
             let rate = pace::rate(&inner.state().version, &inner.options);
             pause(
                 inner

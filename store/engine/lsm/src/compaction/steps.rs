@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use tinykv_mutants::{Mutant, planted};
+
 use super::pick::{CompactionTask, Reservation, try_build_task};
 use crate::LsmOptions;
 use crate::range::KeyRange;
@@ -22,7 +24,7 @@ pub(super) fn first_step(
     whole: &CompactionTask,
     room: u64,
 ) -> Option<CompactionTask> {
-    if !busy.is_empty() {
+    if !busy.is_empty() || planted(Mutant::CompactionOnlyWhole) {
         return None;
     }
     let upper = whole
@@ -48,7 +50,7 @@ pub(super) fn first_step(
 fn shorten(mut task: CompactionTask, room: u64) -> Option<CompactionTask> {
     let mut bytes = 0;
     let fitting = task.inputs.iter().take_while(|(_, file)| {
-        bytes += file.live_bytes();
+        bytes += file.merged_bytes();
         bytes <= room
     });
     let count = fitting.count();

@@ -15,11 +15,15 @@ use tinykv_sync::atomic::Ordering;
 use super::ledger::Ledger;
 use super::{SHARE_OF_OLD, State, samples};
 use crate::reclaim;
+use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{TableFile, Version};
 
 /// Interval between rounds.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between passes, and so between portions. It limits what a full follower still takes
+/// until its leaders have learned that it is full.
+const PASS_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// The bytes that a round may read. This samples about 8 full-size tables, or checks 32 to 512.
 const ROUND_BYTES: u64 = 8 << 20;
 /// Number of resized ranges at which they are replaced by one that contains them all.
@@ -39,6 +43,7 @@ pub(crate) struct Survey {
 
 #[derive(Debug, Default)]
 struct Pass {
+    began_at: Duration,
     next_round_at: Duration,
     /// The tables that remain, the next one last.
     remaining: Vec<Weak<TableFile>>,
@@ -66,16 +71,22 @@ impl Survey {
         }
     }
 
-    /// Runs a round if the interval has elapsed.
+    /// Runs a round if the interval has elapsed, or if the next portion of deletes waits for the result.
     pub(crate) fn maybe_run(&self, inner: &Inner) {
         let now = inner.context.env.now();
-        let Some(mut pass) = self.pass.lock().take_if(|it| it.next_round_at <= now) else {
+        let is_awaited = !self.has_seen_all_flushes() && reclaim::waiting_portions(inner) > 0;
+        let is_due = |pass: &mut Pass| {
+            let may_hurry = !pass.remaining.is_empty() || now >= pass.began_at + PASS_INTERVAL_MIN;
+            pass.next_round_at <= now || is_awaited && may_hurry
+        };
+        let Some(mut pass) = self.pass.lock().take_if(is_due) else {
             return;
         };
         let flushes = self.flushes.load(Ordering::Acquire);
         let tree = inner.state();
         if pass.remaining.is_empty() {
             pass = Pass {
+                began_at: now,
                 remaining: tree
                     .version
                     .files()
@@ -129,8 +140,11 @@ impl Survey {
         (!is_current || !pass.remaining.is_empty() || awaits_age).then_some(wait)
     }
 
-    /// Records that a flush has installed its table.
-    pub(crate) fn on_flush(&self) {
+    /// Records that a flush has installed its table, and the range deletes in it.
+    pub(crate) fn on_flush(&self, tombstones: &Fragments) {
+        for range in tombstones.iter() {
+            self.on_resized([range.start.clone(), range.end.clone()]);
+        }
         self.flushes.fetch_add(1, Ordering::Release);
     }
 

@@ -274,7 +274,13 @@ impl TableFile {
         table.map(Arc::new)
     }
 
-    /// Returns the approximate number of bytes that a compaction must rewrite.
+    /// Returns the most that a merge with other tables writes for this one. A merge keeps the garbage that
+    /// only tables outside it hide.
+    pub(crate) fn merged_bytes(&self) -> u64 {
+        self.meta.size + self.collected_bytes()
+    }
+
+    /// Returns the approximate number of bytes that a rewrite of this table alone writes.
     pub(crate) fn live_bytes(&self) -> u64 {
         // A large share of dead values may be a small share of the table's own bytes.
         let garbage = self
