@@ -23,6 +23,9 @@ pub use verdict::Verdict;
 /// store takes five seconds to consider its disk healthy again.
 const STALL_REPORTED_MS: u64 = 8_000;
 
+/// Minimum time without progress of a reported operator. Most causes are problems of their own by then.
+const STUCK_REPORTED_MS: u64 = 30_000;
+
 /// A link shows that a silent store runs if it is reported this long after the store's last heartbeat.
 const LINK_AGE_MS_MAX: u64 = 4_000;
 
@@ -155,6 +158,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         ));
     }
     problems.extend(data_problems(overview));
+    problems.extend(operator_problem(overview));
     for rule in RuleSummary::all(overview)
         .iter()
         .filter(|it| !it.is_possible)
@@ -187,6 +191,27 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         problems.push(Problem::new(ProblemKind::Backup, text, &arguments));
     }
     problems
+}
+
+/// Returns the problem of the operator that has been stuck for the longest time.
+fn operator_problem(overview: &OverviewResponse) -> Option<Problem> {
+    let operators = overview.operators.iter();
+    let stuck = operators.filter(|it| it.stuck_ms >= Some(STUCK_REPORTED_MS));
+    let operator = stuck.clone().max_by_key(|it| it.stuck_ms)?;
+    let others = match stuck.count() - 1 {
+        0 => String::new(),
+        count => format!(", and {count} more are stuck"),
+    };
+    let text = format!(
+        "operator {} ({}) of region {} has been stuck for {} s at the step `{}`{others}",
+        operator.id,
+        operator.kind,
+        operator.region_id,
+        operator.stuck_ms? / 1000,
+        operator.steps.get(operator.step as usize)?,
+    );
+    let arguments = format!("explain region {}", operator.region_id);
+    Some(Problem::new(ProblemKind::Operator, text, &arguments))
 }
 
 /// Returns the problems of keys that no leader can serve. `is_unheard` says that a silent store

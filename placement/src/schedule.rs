@@ -188,7 +188,7 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
     let cluster = Cluster::new(view, settings, now);
     let room = cluster
         .scale(OPERATORS_MAX)
-        .saturating_sub(view.operators.len())
+        .saturating_sub(view.operators.progressing(now).count())
         .min(DECISIONS_MAX);
     let mut decisions = replicas::check(cluster, room);
     let rules: [Planner; _] = [

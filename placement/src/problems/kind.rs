@@ -45,6 +45,8 @@ pub enum ProblemKind {
     Irreparable,
     /// The replicas of a region differ.
     Different,
+    /// An operator makes no progress.
+    Operator,
     /// A placement rule cannot be met.
     Rule,
     /// A scheduled backup has failed.

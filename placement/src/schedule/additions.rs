@@ -26,10 +26,12 @@ impl<'a> PendingAdditions<'a> {
         purpose: Purpose,
     ) -> PendingAdditions<'a> {
         let (mut counts, mut bytes) = (BTreeMap::new(), BTreeMap::new());
-        for operator in cluster.view.operators.values() {
+        for operator in cluster.view.operators.progressing(cluster.now) {
             for store in targets(operator.remaining_steps()) {
                 *counts.entry(store).or_default() += 1;
             }
+        }
+        for operator in cluster.view.operators.values() {
             for store in targets(&operator.steps) {
                 *bytes.entry(store).or_default() +=
                     operator.bytes / replicas_copied(&operator.steps);

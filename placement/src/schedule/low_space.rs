@@ -1,7 +1,8 @@
 //! Moves replicas off stores that are low on space, before they refuse writes.
 //!
-//! The largest regions go first, to the store with the most room. The peer that leaves need not be healthy,
-//! because a full disk makes it lag. Labels and isolation are never given up for space.
+//! The largest regions go first, to the store with the most room, and those whose move has failed go last.
+//! The peer that leaves need not be healthy, because a full disk makes it lag. Labels and isolation are never
+//! given up for space.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -33,7 +34,11 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
             && region.voters().any(|it| excess.contains_key(&it.store))
             && planned.iter().all(|it| it.region != region.region.id)
     });
-    regions.sort_by_key(|it| Reverse(it.stats.size_bytes));
+    regions.sort_by_cached_key(|region| {
+        let mut stores = cluster.view.stores.keys();
+        let has_failed = stores.any(|it| cluster.is_avoided(region.region.id, *it));
+        (has_failed, Reverse(region.stats.size_bytes))
+    });
     let (loads, locations) = (
         StoreLoads::new(cluster, |held| held.regions),
         Locations::new(cluster),
@@ -98,7 +103,7 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
     })
 }
 
-/// Returns the bytes that must leave each low store, beyond those of running operators.
+/// Returns the bytes that must leave each low store, beyond those of operators that make progress.
 fn excess_bytes(cluster: Cluster<'_>) -> BTreeMap<StoreId, u64> {
     let all = cluster
         .view
@@ -108,7 +113,7 @@ fn excess_bytes(cluster: Cluster<'_>) -> BTreeMap<StoreId, u64> {
     let mut excess = BTreeMap::from_iter(
         all.filter(|(id, bytes)| *bytes > 0 && cluster.state(*id) == StoreState::Up),
     );
-    for operator in cluster.view.operators.values() {
+    for operator in cluster.view.operators.progressing(cluster.now) {
         if let Action::ReplaceReplica { from, .. } = operator.action {
             excess
                 .entry(from)

@@ -34,6 +34,9 @@ pub struct OperatorIds {
 /// Minimum delay before the same order is resent.
 const RESEND_DELAY_MIN: Duration = Duration::from_millis(200);
 
+/// The time without progress after which an operator gives way to others.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
+
 /// Maximum number of peers that manual requests can give a region.
 pub(super) const PEERS_MAX: usize = 7;
 
@@ -69,6 +72,8 @@ pub struct Operator {
     pub began_at: Duration,
     /// The current step's start time.
     pub step_began_at: Duration,
+    /// The latest time at which the current step began or was seen to progress.
+    pub progressed_at: Duration,
     /// The time at which the operator was last advanced.
     pub advanced_at: Duration,
     /// The last order sent, with its send time.
@@ -136,6 +141,7 @@ impl Operator {
             position: 0,
             began_at: now,
             step_began_at: now,
+            progressed_at: now,
             advanced_at: now,
             sent: None,
             had_all_voters: true,
@@ -166,8 +172,8 @@ impl Operator {
         }
         while let Some(step) = self.steps.get(self.position) {
             if !step.is_done(view, region) {
-                if now.saturating_sub(self.progressed_at(step, view, region)) > step.timeout(region)
-                {
+                self.progressed_at = self.latest_progress(step, view, region);
+                if now.saturating_sub(self.progressed_at) > step.timeout(region) {
                     return Progress::Ended(OperatorOutcome::Timeout);
                 }
                 if let Some(cause) = self.why_learner_stuck(step, cluster, region) {
@@ -177,17 +183,29 @@ impl Operator {
             }
             self.position += 1;
             self.step_began_at = now;
+            self.progressed_at = now;
         }
         Progress::Ended(OperatorOutcome::Success)
     }
 
-    /// Returns the time from which a step's timeout runs. A learner may be waiting for its turn as long
-    /// as its store or the leader's transfers any snapshot.
-    fn progressed_at(&self, step: &Step, view: &ClusterModel, region: &RegionView) -> Duration {
-        let ends = step.learner_store().zip(region.leader);
+    /// Returns the time from which a step's timeout runs. A learner that has not caught up may be waiting
+    /// for its turn as long as its store or the leader's transfers any snapshot.
+    fn latest_progress(&self, step: &Step, view: &ClusterModel, region: &RegionView) -> Duration {
+        let is_caught_up = |store: &StoreId| {
+            let peer = region.region.peer_on(*store);
+            peer.is_some_and(|it| region.is_caught_up(it.id))
+        };
+        let waiting = step.learner_store().filter(|it| !is_caught_up(it));
+        let ends = waiting.zip(region.leader);
         let stores = ends.into_iter().flat_map(|(to, from)| [to, from.store]);
         let times = stores.filter_map(|store| Some(view.stores.get(&store)?.transferred_at));
-        times.fold(self.step_began_at, Duration::max)
+        times.fold(self.progressed_at, Duration::max)
+    }
+
+    /// Returns the time without progress, if that is long enough for the operator to count as stuck. A stuck
+    /// operator keeps running until its timeout, but counts toward no limit on operators.
+    pub fn stuck_for(&self, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.progressed_at)).filter(|it| *it >= STUCK_AFTER)
     }
 
     /// Returns the reason why an awaited learner will not catch up: its store is draining or

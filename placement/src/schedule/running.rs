@@ -1,6 +1,7 @@
 //! The running operators. Each region has at most one, and a merge occupies two regions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tinykv_raft::GroupId;
 
@@ -59,6 +60,11 @@ impl Operators {
     /// Returns all operators, ordered by region.
     pub fn values(&self) -> impl Iterator<Item = &Operator> {
         self.by_region.values()
+    }
+
+    /// Returns the operators that are not [stuck](Operator::stuck_for), ordered by region.
+    pub fn progressing(&self, now: Duration) -> impl Iterator<Item = &Operator> {
+        self.values().filter(move |it| it.stuck_for(now).is_none())
     }
 
     /// Returns the operators that split their region.

@@ -31,7 +31,7 @@ const PAIRED_STORES_MAX: usize = 8;
 pub(super) type Transfers<'a> = BTreeMap<StoreId, Vec<(&'a RegionView, StoreId)>>;
 
 /// Collects decisions from `next` until it returns `None`. Takes at most `room`, and at most `max`
-/// for each 16 stores, including the rule's running operators.
+/// for each 16 stores, including the rule's operators that make progress.
 pub(super) fn collect_decisions(
     cluster: Cluster<'_>,
     rule: Rule,
@@ -39,7 +39,7 @@ pub(super) fn collect_decisions(
     room: usize,
     next: impl FnMut() -> Option<Decision>,
 ) -> Vec<Decision> {
-    let operators = cluster.view.operators.values();
+    let operators = cluster.view.operators.progressing(cluster.now);
     let running = operators
         .filter(|operator| operator.reason.rule == rule)
         .count();

@@ -255,6 +255,7 @@ fn show_running(
     placement::OperatorStatus {
         age_ms: to_millis(now.saturating_sub(operator.began_at)),
         timeout_ms: timeout,
+        stuck_ms: operator.stuck_for(now).map(to_millis),
         state: "running".into(),
         ..describe(operator)
     }

@@ -987,6 +987,9 @@ pub struct OperatorStatus {
     /// For an unsuccessful operator, the reason, in one sentence.
     #[prost(string, tag = "11")]
     pub outcome: ::prost::alloc::string::String,
+    /// The time for which the current step has made no progress, if the operator counts as stuck.
+    #[prost(uint64, optional, tag = "12")]
+    pub stuck_ms: ::core::option::Option<u64>,
 }
 /// Reads the backup status, and optionally updates it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -101,6 +101,21 @@ fn a_low_store_is_relieved_even_if_the_only_target_is_avoided() {
 }
 
 #[test]
+fn stuck_moves_give_way_to_those_of_other_regions() {
+    let mut world = four_stores(|_| 50, [9_000, 9_000, 9_000, 20]);
+    world.admit();
+    assert_eq!((world.view.operators.len(), world.plan().len()), (3, 0));
+    let stuck = Vec::from_iter(world.view.operators.values().cloned());
+    world.view.operators = Operators::default();
+    for mut operator in stuck {
+        operator.progressed_at = NOW - Duration::from_secs(15);
+        world.view.operators.begin(operator);
+    }
+    world.admit();
+    assert_eq!((world.view.operators.len(), world.plan().len()), (6, 0));
+}
+
+#[test]
 fn a_leaving_leader_is_not_succeeded_on_a_store_that_cannot_lead() {
     let faults: [fn(&mut StoreStats); 3] = [
         |it| it.is_out_of_space = true,
