@@ -265,11 +265,16 @@ fn next_exchange_change(
         return Err(CancelCause::PeerNeeded { peer: old.id });
     }
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
-    let successor = cluster.successor(region, old.id).filter(|_| leads);
+    let can_lead = |peer: &Peer| {
+        let store = cluster.view.stores.get(&peer.store);
+        store.is_some_and(|it| !it.stats.cannot_write())
+    };
+    let successor = cluster.successor(region, old.id);
+    let successor = successor.filter(|it| leads && can_lead(it));
     Ok(Some(match successor {
         Some(successor) => Change::TransferLeader(successor),
-        // A leader that is the only voter transfers leadership to the new voter when it leaves the
-        // joint configuration.
+        // A leader without a successor transfers leadership to the new voter when it leaves the joint
+        // configuration. A peer on a full or stalled store would ignore a transfer.
         None => Change::Joint {
             promote: vec![new],
             remove: vec![old],

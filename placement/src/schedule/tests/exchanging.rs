@@ -76,6 +76,17 @@ fn a_moving_leader_transfers_leadership_first() {
     assert_eq!(step(&mut world, NOW), "joint: 10001 for 103");
 }
 
+/// A peer on a full store ignores a transfer, so the leader hands over to the new voter.
+#[test]
+fn a_moving_leader_with_only_full_followers_is_exchanged_while_it_leads() {
+    let mut world = moving(3);
+    for store in 1..=3 {
+        world.stats(store, |it| it.is_out_of_space = true);
+    }
+    roles(&mut world, 3, Some(Voter), Some(Learner));
+    assert_eq!(step(&mut world, NOW), "joint: 10001 for 103");
+}
+
 /// The only voter has no successor before the change, so it transfers leadership when it leaves the
 /// joint configuration.
 #[test]
