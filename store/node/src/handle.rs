@@ -24,6 +24,7 @@ use crate::pool::Pool;
 use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
+use crate::storage::reserve::DiskState;
 use crate::threads::inbox::InboxError;
 use crate::threads::shards::Shards;
 use crate::threads::throttle::{RETRY_DELAY, Throttle};
@@ -144,6 +145,11 @@ impl<S: StateMachine> NodeHandle<S> {
     /// (D8).
     pub fn disk_is_low(&self) -> bool {
         self.inner.throttle.disk_is_low()
+    }
+
+    /// Returns the result of the latest check of the disk.
+    pub fn disk(&self) -> DiskState {
+        self.inner.throttle.disk()
     }
 
     /// Returns whether there has been no space for writes for some time. The process then leads

@@ -142,6 +142,7 @@ impl<S: StateMachine> Node<S> {
                 throttle: Arc::clone(&common.throttle),
                 pool: common.pool.clone(),
                 disk_reserve_bytes: parts.options.disk_reserve_bytes,
+                log_options: parts.storage.wal.options().clone(),
                 fatal_errors: common.fatal_errors.clone(),
             },
             &common.shards,
@@ -387,13 +388,21 @@ impl<S: StateMachine> SharedState<S> {
 
     fn snapshot_receiver(&self, files: &SnapshotFiles) -> SnapshotReceiver {
         let shards = Arc::clone(&self.shards);
-        let throttle = Arc::clone(&self.throttle);
+        let (throttle, directory) = (Arc::clone(&self.throttle), Arc::clone(&self.directory));
+        let has_data = move |group| {
+            let entry = directory.group(group);
+            entry.is_some_and(|it| it.view().state.is_some())
+        };
         SnapshotReceiver::new(
             StoreId(self.identity.member_id),
             files.clone(),
             self.pool.clone(),
             S::ranges,
-            move || !throttle.is_out_of_space(),
+            move |received| match received {
+                _ if !throttle.is_out_of_space() => true,
+                None => throttle.accepts_snapshots(),
+                Some(it) => has_data(it.group) && throttle.disk().takes_replacement(it.bytes),
+            },
             move |snapshot| shards.post(Event::SnapshotReceived(Box::new(snapshot))),
         )
     }

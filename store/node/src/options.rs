@@ -24,8 +24,8 @@ pub struct NodeOptions {
     /// Maximum bytes of Raft messages queued for a shard, or for a lane to another store. Further messages
     /// are dropped. Default: 64 MiB.
     pub message_queue_bytes_max: usize,
-    /// Free bytes on the data directory's file system below which the disk counts as full (D8).
-    /// Default: 128 MiB.
+    /// The smallest [reserve](crate::storage::reserve) of free disk space, in bytes. With 0, the disk
+    /// never counts as full. Default: 128 MiB.
     pub disk_reserve_bytes: u64,
     /// Initial rate limit for all snapshots in each direction, in bytes per second. Default: 400 MiB.
     pub snapshot_bytes_per_second: u64,

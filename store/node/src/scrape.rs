@@ -129,6 +129,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
                 u64::from(self.node.maintenance_failure().is_some()),
             ),
             (
+                "maintenance_lacks_room",
+                "Whether flushes or compactions have had no room on the disk for some time.",
+                u64::from(self.node.disk().lacks_room),
+            ),
+            (
                 "disk_is_low",
                 "1 if the disk is nearly full",
                 u64::from(self.node.disk_is_low()),

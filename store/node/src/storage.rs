@@ -4,7 +4,7 @@ pub mod fatal_errors;
 pub mod flushed;
 pub(crate) mod install;
 pub mod leader_priority;
-pub(crate) mod reserve;
+pub mod reserve;
 pub(crate) mod spare_segment;
 
 use std::collections::{BTreeMap, BTreeSet};

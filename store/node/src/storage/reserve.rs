@@ -1,11 +1,19 @@
-//! Disk space that is reserved so that data can still be deleted when the disk is full.
+//! Disk space that is reserved so that data can still be deleted when the disk is full (D8).
 //!
 //! Deletes need space too: in the log, and for the flush and compactions that make them take
-//! effect. Ordinary writes are therefore rejected while some space remains. The free space that a
-//! file system reports ignores quotas, and cannot be polled often enough. Part of the reserve is
-//! therefore allocated as a file of incompressible bytes. The file is released when space is low or
-//! a write fails for lack of space. It must be recreated before ordinary writes are accepted again.
-//! A small store needs less space to delete its data, so its file is smaller.
+//! effect. Ordinary writes are therefore rejected while some space remains. The reserve is the sum of
+//!
+//! - the engine's largest [step](tinykv_lsm::Lsm::step_bytes);
+//! - one memtable, which may fill between two checks;
+//! - what the log may still grow by, once it has been told that the disk is short.
+//!
+//! It is compared with the space that will remain after all memtables are flushed. Up to one step of it
+//! may be lent to running compactions and to a log that is about to shrink.
+//!
+//! The free space that a file system reports ignores quotas, and other programs may take it at any
+//! time. While space is plentiful, the reserve is therefore also allocated as a file of incompressible
+//! bytes. The file shrinks as the disk fills, and is released when a write fails or a job waits for
+//! space. A small store needs less space to delete its data, so its file is smaller.
 //!
 //! The file is unlinked right after it is created. Closing it frees its space even on btrfs, where
 //! unlinking fails once a quota is exhausted. A process exit also frees it, which gives the next
@@ -16,46 +24,89 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_engine::{Engine, WalOptions};
 use tinykv_env::{Env, FileHandle, Prng};
+use tinykv_mutants::{Mutant, planted};
+
+/// The [portions](tinykv_lsm::Lsm::waiting_portions) at which a node accepts no entries from other
+/// leaders. A store holds its
+/// own clients' deletes at one, so that other commands still pass.
+pub const WAITING_PORTIONS_MAX: u64 = 2;
 
 /// The file's name in the data directory, between its creation and its immediate unlinking.
 const FILE_NAME: &str = "RESERVE";
-/// The file is written in blocks of this size, and its length is a multiple of it.
-const BLOCK_BYTES: u64 = 8 << 20;
+/// The file is written in blocks of the smallest reserve divided by this number.
+const BLOCK_DIVISOR: u64 = 16;
 /// The file's size is at most the store's data size divided by this number.
 const STORE_SIZE_DIVISOR: u64 = 2;
-/// Ordinary writes are rejected if the free space is below the reserve divided by this number,
-/// regardless of the file's size.
-const FREE_SPACE_DIVISOR: u64 = 4;
+/// The file is written again at once if the data shrinks by the reserve divided by this number.
+const DELETED_DIVISOR: u64 = 4;
 /// Initial delay before the file is rewritten after a write failed for lack of space.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum delay before the file is rewritten.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The time for which jobs must lack room before that is reported.
+const LACKS_ROOM_AFTER: Duration = Duration::from_secs(5);
+/// The size of a snapshot that fits into what the engine keeps beyond its spare space.
+const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
 
-/// A measurement of disk usage.
+/// The result of a check of the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskState {
+    /// Whether writes that add data must be rejected.
+    pub is_low: bool,
+    /// Whether the disk is too small or too full for a log of the usual size.
+    pub is_short: bool,
+    /// Whether flushes or compactions have had no room for some time.
+    pub lacks_room: bool,
+    /// The free space below which writes are rejected, in bytes.
+    pub reserve_bytes: u64,
+    /// The size of the reserve's file, which the file system counts as used.
+    pub held_bytes: u64,
+    /// The free space that will remain after all memtables are flushed.
+    pub spare_bytes: u64,
+}
+
+impl DiskState {
+    /// Returns whether a full disk takes a snapshot that has `bytes` so far, and that replaces a replica.
+    /// It may be the only way in which deletes reach a replica that has fallen behind.
+    pub fn takes_replacement(self, bytes: u64) -> bool {
+        bytes <= SMALL_SNAPSHOT_BYTES || self.spare_bytes > 0
+    }
+}
+
+/// A measurement of disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Usage {
-    /// Free bytes, as reported by the file system.
-    pub(crate) available: u64,
-    /// Total size of the tables, in bytes.
-    pub(crate) stored: u64,
+struct Usage {
+    /// The free space that will remain after all memtables are flushed.
+    spare: u64,
+    /// The space that will return without any delete.
+    lent: u64,
+    /// The size of the whole reserve.
+    reserve: u64,
+    /// Total size of the tables.
+    stored: u64,
     /// Whether a write failed for lack of space since the last check.
-    pub(crate) hit_no_space: bool,
+    hit_no_space: bool,
+    /// Whether a compaction is waiting for space.
+    is_awaited: bool,
 }
 
 /// The disk space reserve. It is owned by the thread that monitors the disk.
 #[derive(Debug)]
-pub(crate) struct Reserve {
+pub struct Reserve {
     env: Arc<dyn Env>,
     path: PathBuf,
-    /// The size of the whole reserve, in bytes. With 0, nothing is reserved and no write is
-    /// rejected.
-    bytes: u64,
+    /// The smallest reserve, in bytes. With 0, nothing is reserved and no write is rejected.
+    bytes_min: u64,
+    log: WalOptions,
     file: Option<FileHandle>,
     /// The file's current size, in bytes.
     file_bytes: u64,
     /// Whether ordinary writes are rejected.
     is_low: bool,
+    /// The time since which flushes or compactions have had no room.
+    without_room_since: Option<Duration>,
     /// The earliest time to rewrite the file after running out of space, and the data size back
     /// then.
     retry: Option<Retry>,
@@ -69,47 +120,100 @@ struct Retry {
 }
 
 impl Reserve {
-    /// Creates a reserve without allocating its file yet.
-    pub(crate) fn new(env: Arc<dyn Env>, data_dir: &Path, bytes: u64) -> Reserve {
+    /// Creates a reserve of at least `bytes_min`, without allocating its file yet.
+    pub fn new(env: Arc<dyn Env>, data_dir: &Path, bytes_min: u64, log: WalOptions) -> Reserve {
         Reserve {
             env,
             path: data_dir.join(FILE_NAME),
-            bytes,
+            bytes_min,
+            log,
             file: None,
             file_bytes: 0,
             is_low: false,
+            without_room_since: None,
             retry: None,
         }
     }
 
-    /// Grows or releases the file as needed. Returns whether ordinary writes must be rejected.
-    pub(crate) fn check(&mut self, usage: Usage) -> bool {
-        if self.bytes == 0 {
-            return false;
+    /// Measures the disk, and grows or releases the file as needed. `hit_no_space` says whether a write
+    /// has failed for lack of space since the last check.
+    pub fn check(&mut self, engine: &Engine, hit_no_space: bool) -> DiskState {
+        if self.bytes_min == 0 {
+            return DiskState::default();
         }
-        let is_low = usage.hit_no_space
-            || usage.available < self.bytes / FREE_SPACE_DIVISOR
-            || usage.available.saturating_add(self.file_bytes) < self.bytes;
-        if is_low {
+        let lsm = engine.lsm();
+        let log_bytes = engine.log_reader().file_bytes();
+        let log_growth = self.log.small_bytes().saturating_sub(log_bytes);
+        let needed = lsm.step_bytes() + lsm.options().memtable_bytes_max + log_growth;
+        let log_surplus = log_bytes.saturating_sub(self.log.small_bytes());
+        let lent = (lsm.borrowed_bytes() + log_surplus).min(lsm.step_bytes());
+        let statistics = lsm.statistics();
+        let mut usage = Usage {
+            spare: lsm.spare_bytes(),
+            lent,
+            reserve: needed.max(self.bytes_min),
+            stored: statistics.levels.iter().map(|it| it.bytes).sum(),
+            hit_no_space,
+            is_awaited: lsm.waits_for_space(),
+        };
+        if planted(Mutant::ConstantReserve) {
+            usage.reserve = self.bytes_min;
+            usage.spare = self.env.available_space(Path::new("")).unwrap_or(0);
+        }
+
+        // The log's own files count as room, so that shrinking the log does not end the shortage.
+        let room = usage.spare.saturating_add(self.file_bytes + log_bytes);
+        let is_low = self.update(usage);
+
+        // Compactions wait for room. A flush is tried again and again, because its output may be smaller.
+        let is_flush_due = statistics.immutable_memtables > 0 || lsm.waiting_portions() > 0;
+        let is_flush_stuck = is_flush_due && usage.spare == 0;
+        let now = self.env.now();
+        let since = self.without_room_since.unwrap_or(now);
+        self.without_room_since = (usage.is_awaited || is_flush_stuck).then_some(since);
+        DiskState {
+            is_low,
+            lacks_room: self.without_room_since.is_some() && now >= since + LACKS_ROOM_AFTER,
+            is_short: is_low || room < 2 * usage.reserve + self.log.usual_bytes(),
+            reserve_bytes: usage.reserve,
+            held_bytes: self.file_bytes,
+            spare_bytes: usage.spare,
+        }
+    }
+
+    /// Resizes the file. Returns whether ordinary writes must be rejected.
+    fn update(&mut self, usage: Usage) -> bool {
+        let block = self.block_bytes();
+        let free = usage.spare.saturating_add(self.file_bytes);
+        if usage.hit_no_space || free.saturating_add(usage.lent) < usage.reserve {
             self.release();
-            if !self.is_low || usage.hit_no_space {
+            if usage.hit_no_space {
                 // The write that ran out of space gets the freed space first.
                 self.schedule_retry(BACKOFF_MIN, usage.stored);
             }
             self.is_low = true;
             return true;
         }
-        let wanted =
-            (usage.stored / STORE_SIZE_DIVISOR).min(self.bytes) / BLOCK_BYTES * BLOCK_BYTES;
-        // The space left after allocating the file must not immediately count as low.
-        let needed =
-            wanted + (self.bytes / FREE_SPACE_DIVISOR).max(self.bytes - wanted) + BLOCK_BYTES;
-        let free = usage.available.saturating_add(self.file_bytes);
+
+        // The file leaves twice the reserve free, and shrinks only when less than one is left. Compactions
+        // take and return space between these marks.
+        let wanted = (usage.stored / STORE_SIZE_DIVISOR)
+            .min(usage.reserve)
+            .min(free.saturating_sub(2 * usage.reserve));
+        let wanted = if usage.is_awaited {
+            0
+        } else {
+            wanted / block * block
+        };
+        let is_needed = usage.is_awaited || usage.spare < usage.reserve;
+        if is_needed && self.shrink(wanted).is_err() {
+            self.release();
+        }
+
+        // While writes are rejected, allocating one extra block proves that there is space for some.
+        let probe = if self.is_low { block } else { 0 };
         let is_missing = self.is_low || self.file_bytes < wanted;
-        if is_missing && free >= needed && self.may_try(usage.stored) {
-            // While writes are rejected, allocating one extra block proves that there is space for
-            // some.
-            let probe = if self.is_low { BLOCK_BYTES } else { 0 };
+        if is_missing && free >= usage.reserve + probe && self.may_try(usage) {
             let taken = self
                 .grow_to(wanted + probe)
                 .and_then(|()| self.shrink(wanted));
@@ -132,11 +236,16 @@ impl Reserve {
         self.is_low
     }
 
+    fn block_bytes(&self) -> u64 {
+        self.bytes_min.div_ceil(BLOCK_DIVISOR)
+    }
+
     /// Returns whether the file may be written now. After a failure, that requires the retry delay
     /// to have passed or a lot of data to have been deleted.
-    fn may_try(&self, stored: u64) -> bool {
+    fn may_try(&self, usage: Usage) -> bool {
         self.retry.is_none_or(|retry| {
-            self.env.now() >= retry.at || stored + self.bytes / FREE_SPACE_DIVISOR < retry.stored
+            self.env.now() >= retry.at
+                || usage.stored + usage.reserve / DELETED_DIVISOR < retry.stored
         })
     }
 
@@ -155,11 +264,11 @@ impl Reserve {
             None => Arc::clone(self.file.insert(self.create()?)),
         };
         let mut random = Prng::new(self.env.random_u64());
-        let mut block = vec![0; BLOCK_BYTES as usize];
+        let mut block = vec![0; self.block_bytes() as usize];
         random.fill(&mut block);
         while self.file_bytes < bytes {
             file.write_at(&block, self.file_bytes)?;
-            self.file_bytes += BLOCK_BYTES;
+            self.file_bytes += block.len() as u64;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tinykv_engine::{Engine, EngineError, Job};
+use tinykv_engine::{Engine, EngineError, Job, WalOptions};
 use tinykv_env::Env;
 use tinykv_lsm::{Changes, JobKind};
 use tinykv_process::failure::Failure;
@@ -23,7 +23,7 @@ use crate::pool::Pool;
 use crate::storage::fatal_errors::{FatalErrors, is_disk_full};
 use crate::storage::flushed::FlushedIndexes;
 use crate::storage::leader_priority::ShortageDetector;
-use crate::storage::reserve::{Reserve, Usage};
+use crate::storage::reserve::Reserve;
 
 /// Maximum time that an idle worker waits for a change of the tree before it checks for work
 /// anyway. Work that no change signals is scheduled by [`tinykv_lsm::Lsm::work_due_in`].
@@ -34,7 +34,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const BACK_OFF: Duration = Duration::from_secs(1);
 /// Interval at which flushed indexes and engine pressure are reported while they change.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval between checks of the free disk space.
+/// Interval between checks of the free disk space while the tree does not change.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of reports between retries of pool jobs that wait for space.
 const REPORTS_PER_JOB_RETRY: u32 = 2;
@@ -93,6 +93,7 @@ pub(crate) struct MaintenanceParts {
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) pool: Pool,
     pub(crate) disk_reserve_bytes: u64,
+    pub(crate) log_options: WalOptions,
     pub(crate) fatal_errors: FatalErrors,
 }
 
@@ -220,9 +221,7 @@ struct Reporter {
     reserve: Reserve,
     changes: Changes,
     flushed: FlushedIndexes,
-    /// The time of the last free-space check.
-    space_checked: Option<Duration>,
-    /// The count of [`Throttle::no_space_errors`] at that check.
+    /// The count of [`Throttle::no_space_errors`] at the last check of the disk.
     no_space_errors: u64,
     reports: u32,
     /// Whether there is nothing to report until the tree changes.
@@ -237,10 +236,10 @@ impl Reporter {
                 Arc::clone(&parts.env),
                 &parts.data_dir,
                 parts.disk_reserve_bytes,
+                parts.log_options.clone(),
             ),
             parts,
             flushed: FlushedIndexes::default(),
-            space_checked: None,
             no_space_errors: 0,
             reports: 0,
             is_quiet: false,
@@ -251,42 +250,30 @@ impl Reporter {
     /// report.
     fn report(&mut self) -> BTreeMap<GroupId, LogIndex> {
         let news = self.flushed.take_advanced(self.parts.engine.lsm());
-        let parts = &self.parts;
-        let pressure = parts.engine.lsm().pressure();
-        parts.throttle.set_pressure(pressure);
         self.check_space();
         let parts = &self.parts;
+        let pressure = parts.engine.lsm().pressure();
+        let portions = parts.engine.lsm().waiting_portions();
+        parts.throttle.set_pressure(pressure, portions);
         if self.reports.is_multiple_of(REPORTS_PER_JOB_RETRY) {
             parts.pool.resume_all();
         }
         self.reports = self.reports.wrapping_add(1);
-        // Writes to the active memtable cause no pressure unless another memtable awaits its flush.
+        // Writes to the active memtable cause no pressure unless another memtable awaits its flush, or the
+        // disk is full.
         self.is_quiet = pressure.fraction <= 0.0
+            && !parts.throttle.disk_is_low()
             && parts.engine.lsm().statistics().immutable_memtables == 0
             && !parts.pool.has_suspended_jobs();
         news
     }
 
     fn check_space(&mut self) {
-        let (parts, now) = (&self.parts, self.parts.env.now());
-        let is_due = |checked| now >= checked + SPACE_CHECK_INTERVAL;
-        if !self.space_checked.is_none_or(is_due) {
-            return;
-        }
-        self.space_checked = Some(now);
-        match parts.env.available_space(&parts.data_dir) {
-            Ok(available) => {
-                let levels = parts.engine.lsm().statistics().levels;
-                let errors = parts.throttle.no_space_errors();
-                let is_low = self.reserve.check(Usage {
-                    available,
-                    stored: levels.iter().map(|level| level.bytes).sum(),
-                    hit_no_space: std::mem::replace(&mut self.no_space_errors, errors) < errors,
-                });
-                parts.throttle.set_disk_is_low(is_low);
-            }
-            Err(error) => tracing::warn!("cannot determine the free disk space: {error}"),
-        }
+        let parts = &self.parts;
+        let errors = parts.throttle.no_space_errors();
+        let hit_no_space = std::mem::replace(&mut self.no_space_errors, errors) < errors;
+        let disk = self.reserve.check(&parts.engine, hit_no_space);
+        parts.throttle.set_disk(disk);
     }
 
     /// Waits until there may be something to report.

@@ -7,6 +7,8 @@ use std::time::Duration;
 use tinykv_lsm::{Pressure, PressureCause};
 use tinykv_replica::BusyReason;
 
+use crate::storage::reserve::{DiskState, WAITING_PORTIONS_MAX};
+
 /// The retry delay suggested to a rejected caller.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -19,8 +21,10 @@ pub(crate) struct Throttle {
     /// Whether the engine's pressure is at its limit. Background tasks and placement meet only this stop.
     engine_is_full: AtomicBool,
     memtables_are_full: AtomicBool,
+    has_waiting_portions: AtomicBool,
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
+    disk: parking_lot::Mutex<DiskState>,
     is_out_of_space: AtomicBool,
     is_shortage_lasting: AtomicBool,
     no_space_errors: AtomicU64,
@@ -35,8 +39,10 @@ impl Throttle {
             log_queue_bytes_max,
             engine_is_full: AtomicBool::new(false),
             memtables_are_full: AtomicBool::new(false),
+            has_waiting_portions: AtomicBool::new(false),
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
+            disk: parking_lot::Mutex::default(),
             is_out_of_space: AtomicBool::new(false),
             maintenance_failures: parking_lot::Mutex::default(),
             is_shortage_lasting: AtomicBool::new(false),
@@ -49,17 +55,27 @@ impl Throttle {
         if self.log_is_stuck.load(Ordering::Relaxed) && self.disk_is_low() {
             return Some(BusyReason::DiskFull);
         }
-        (self.engine_is_full.load(Ordering::Relaxed) || !self.accepts_entries())
+        (self.engine_is_full.load(Ordering::Relaxed) || !self.keeps_up())
             .then_some(BusyReason::WriteStall)
     }
 
-    /// Returns whether to accept entries from other leaders, which requires the log and the flushes
-    /// to keep up. The queue length alone is not enough, because a log that waits for space drains its
-    /// queue without writing.
+    /// Returns whether to accept entries from other leaders. A leader holds back its own clients' deletes
+    /// while portions wait, but still proposes range deletes.
     pub(crate) fn accepts_entries(&self) -> bool {
+        self.keeps_up() && !self.has_waiting_portions.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the log and the flushes keep up. The queue length alone is not enough, because a log
+    /// that waits for space drains its queue without writing.
+    fn keeps_up(&self) -> bool {
         !self.log_is_stuck.load(Ordering::Relaxed)
             && !self.memtables_are_full.load(Ordering::Relaxed)
             && self.log_queue_bytes.load(Ordering::Relaxed) < self.log_queue_bytes_max
+    }
+
+    /// Returns whether the log could record the installation of a snapshot.
+    pub(crate) fn accepts_snapshots(&self) -> bool {
+        !self.log_is_stuck.load(Ordering::Relaxed)
     }
 
     pub(crate) fn log_queue_grew(&self, bytes: usize) {
@@ -74,21 +90,31 @@ impl Throttle {
         self.log_is_stuck.store(stuck, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_pressure(&self, Pressure { fraction, cause }: Pressure) {
-        self.engine_is_full
-            .store(fraction >= 1.0, Ordering::Relaxed);
+    /// Records the engine's backlog. A full disk may have no room to compact, and takes only deletes. Those
+    /// are the way out, so only flushes may delay them.
+    pub(crate) fn set_pressure(&self, Pressure { fraction, cause }: Pressure, portions: u64) {
+        self.has_waiting_portions
+            .store(portions >= WAITING_PORTIONS_MAX, Ordering::Relaxed);
         let are_full = fraction >= 1.0 && cause == PressureCause::Memtables;
         self.memtables_are_full.store(are_full, Ordering::Relaxed);
+        let is_full = fraction >= 1.0 && !self.disk_is_low();
+        self.engine_is_full.store(is_full, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_disk_is_low(&self, low: bool) {
-        if self.disk_is_low.swap(low, Ordering::Relaxed) != low {
-            if low {
+    pub(crate) fn set_disk(&self, disk: DiskState) {
+        *self.disk.lock() = disk;
+        if self.disk_is_low.swap(disk.is_low, Ordering::Relaxed) != disk.is_low {
+            if disk.is_low {
                 tracing::warn!("the disk is nearly full: writes are refused")
             } else {
                 tracing::info!("the disk has space again")
             }
         }
+    }
+
+    /// Returns the result of the latest check of the disk.
+    pub(crate) fn disk(&self) -> DiskState {
+        *self.disk.lock()
     }
 
     /// Records that a write hit a full disk or quota, regardless of the reported free space.
@@ -158,7 +184,7 @@ mod tests {
     fn commands_are_refused_while_the_engine_or_the_log_queue_is_full() {
         let throttle = Throttle::new(100);
         assert_eq!(throttle.busy_reason(), None);
-        let set_pressure = |fraction, cause| throttle.set_pressure(Pressure { fraction, cause });
+        let set_pressure = |fraction, cause| throttle.set_pressure(Pressure { fraction, cause }, 0);
         set_pressure(0.5, PressureCause::Memtables);
         assert_eq!(throttle.busy_reason(), None);
         set_pressure(1.0, PressureCause::Debt);
@@ -185,10 +211,21 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_commands_only_once_the_log_is_stuck() {
+    fn a_full_disk_refuses_commands_only_for_its_memtables_or_a_stuck_log() {
         let throttle = Throttle::new(100);
-        throttle.set_disk_is_low(true);
+        throttle.set_disk(DiskState {
+            is_low: true,
+            ..DiskState::default()
+        });
+        let level_zero_is_full = Pressure {
+            fraction: 1.0,
+            cause: PressureCause::LevelZero,
+        };
+        throttle.set_pressure(level_zero_is_full, WAITING_PORTIONS_MAX);
+        assert!(!throttle.accepts_entries());
         assert_eq!(throttle.busy_reason(), None);
+        throttle.set_pressure(level_zero_is_full, WAITING_PORTIONS_MAX - 1);
+        assert!(throttle.accepts_entries());
         throttle.set_log_is_stuck(true);
         assert_eq!(throttle.busy_reason(), Some(BusyReason::DiskFull));
     }

@@ -224,6 +224,7 @@ impl WalThread {
         if self.spare.maybe_finish_fill(&mut self.wal).is_ok() && self.throttle.has_space() {
             self.spare.maybe_start_fill(&mut self.wal, &self.pool);
         }
+        self.wal.set_short_of_space(self.throttle.disk().is_short);
         let maintained = self.engine.maintain(&mut self.wal);
         self.maybe_spill();
         match maintained {

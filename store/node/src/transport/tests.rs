@@ -177,7 +177,7 @@ impl End {
             files,
             pool.clone(),
             |_| Vec::new(),
-            move || room.load(Ordering::Relaxed),
+            move |_| room.load(Ordering::Relaxed),
             |_| {},
         );
         let service = PeerService::new(&transport, receiver);

@@ -1,4 +1,6 @@
+use tinykv_engine::EngineOptions;
 use tinykv_env::SimEnv;
+use tinykv_lsm::WriteBatch;
 
 use super::*;
 
@@ -9,6 +11,8 @@ struct Scene {
     env: SimEnv,
     reserve: Reserve,
     stored: u64,
+    lent: u64,
+    is_awaited: bool,
 }
 
 impl Scene {
@@ -17,9 +21,16 @@ impl Scene {
         env.create_dir_all(Path::new("data")).expect("directory");
         env.set_capacity(Some(capacity));
         Scene {
-            reserve: Reserve::new(env.shared(), Path::new("data"), RESERVE),
+            reserve: Reserve::new(
+                env.shared(),
+                Path::new("data"),
+                RESERVE,
+                WalOptions::default(),
+            ),
             env,
             stored,
+            lent: 0,
+            is_awaited: false,
         }
     }
 
@@ -30,10 +41,13 @@ impl Scene {
     }
 
     fn look_at(&mut self, available: u64, found_none: bool) -> bool {
-        self.reserve.check(Usage {
-            available,
+        self.reserve.update(Usage {
+            spare: available,
+            lent: self.lent,
+            reserve: RESERVE,
             stored: self.stored,
             hit_no_space: found_none,
+            is_awaited: self.is_awaited,
         })
     }
 
@@ -56,20 +70,34 @@ fn the_reserve_file_is_unlinked_and_grows_with_the_store() {
 }
 
 #[test]
-fn the_reserve_is_released_before_the_disk_is_full() {
+fn the_file_never_takes_the_space_that_the_engine_needs() {
     let mut scene = Scene::new(1000 * MIB, 800 * MIB);
-    assert!(!scene.look(false));
+    for free in (0..1000).rev().chain(0..1000).step_by(7).map(|it| it * MIB) {
+        scene.env.set_capacity(Some(free.max(scene.file_bytes())));
+        let is_low = scene.look(false);
+        assert!(is_low || free >= RESERVE, "{free} bytes");
+        assert!(!is_low || free < RESERVE + 8 * MIB, "{free} bytes");
+        assert!(free - scene.file_bytes() >= free.min(RESERVE), "{free}");
+    }
     assert_eq!(scene.file_bytes(), RESERVE);
-    // Others fill it.
-    scene.env.set_capacity(Some(RESERVE + 31 * MIB));
-    assert!(scene.look(false));
-    assert_eq!(scene.file_bytes(), 0);
-    assert!(scene.look(false), "nothing was deleted");
-    // Writes come in only when the reserve is there again.
-    scene.env.set_capacity(Some(RESERVE + 60 * MIB));
-    scene.env.advance(BACKOFF_MIN);
-    assert!(!scene.look(false));
-    assert_eq!(scene.file_bytes(), RESERVE);
+}
+
+#[test]
+fn the_file_is_released_while_a_compaction_waits_for_space() {
+    let mut scene = Scene::new(1000 * MIB, 800 * MIB);
+    for (is_awaited, held) in [(false, RESERVE), (true, 0), (true, 0), (false, RESERVE)] {
+        scene.is_awaited = is_awaited;
+        assert!(!scene.look(false));
+        assert_eq!(scene.file_bytes(), held);
+    }
+}
+
+#[test]
+fn the_output_of_a_running_compaction_does_not_make_the_disk_full() {
+    let mut scene = Scene::new(1000 * MIB, 800 * MIB);
+    scene.lent = 100 * MIB;
+    assert!(!scene.look_at(40 * MIB, false));
+    assert!(scene.look_at(20 * MIB, false));
 }
 
 #[test]
@@ -94,8 +122,20 @@ fn a_full_quota_is_detected_from_a_failed_write() {
 }
 
 #[test]
-fn a_disabled_reserve_refuses_no_writes() {
-    let mut scene = Scene::new(0, 800 * MIB);
-    scene.reserve.bytes = 0;
-    assert!(!scene.look(true));
+fn unflushed_data_counts_as_used_unless_the_reserve_is_disabled() {
+    for (bytes_min, is_refused) in [(RESERVE, true), (0, false)] {
+        let env = SimEnv::new(1);
+        let (dir, options) = (Path::new("data"), EngineOptions::default());
+        let mut reserve = Reserve::new(env.shared(), dir, bytes_min, options.wal.clone());
+        let (engine, _recovery) = Engine::open(env.shared(), dir, options).expect("open");
+        env.set_capacity(Some(230 * MIB));
+        assert!(!reserve.check(&engine, false).is_low);
+
+        let mut batch = WriteBatch::new();
+        for key in 0..40u8 {
+            batch.put(vec![key], vec![0; MIB as usize]);
+        }
+        engine.lsm().write(&batch).expect("write");
+        assert_eq!(reserve.check(&engine, false).is_low, is_refused);
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tinykv_proto::peer::snapshot_request::Kind;
 use tinykv_proto::peer::{Frame, SnapshotRequest};
-use tinykv_raft::MessageBody;
+use tinykv_raft::{GroupId, MessageBody};
 use tinykv_replica::{KeyRange, PeerBody, ReceivedSnapshot, Region, SnapshotHandle, StoreId};
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
@@ -27,26 +27,33 @@ pub(crate) struct SnapshotReceiver {
     inner: Arc<Inner>,
 }
 
+/// The part of a snapshot that has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Received {
+    pub(crate) group: GroupId,
+    pub(crate) bytes: u64,
+}
+
 struct Inner {
     store: StoreId,
     files: SnapshotFiles,
     pool: Pool,
     slots: Semaphore,
     ranges: fn(&Region) -> Vec<KeyRange>,
-    has_space: Box<dyn Fn() -> bool + Send + Sync>,
+    has_space: Box<dyn Fn(Option<Received>) -> bool + Send + Sync>,
     done: Box<dyn Fn(ReceivedSnapshot) + Send + Sync>,
 }
 
 impl SnapshotReceiver {
     /// Creates a receiver. `ranges` returns the engine ranges that a region may hold, and
-    /// `has_space` whether there is currently space for a snapshot. `done` is called for each
-    /// complete snapshot.
+    /// `has_space` whether there is currently space for any snapshot, or for more of a given one. `done` is
+    /// called for each complete snapshot.
     pub(crate) fn new(
         store: StoreId,
         files: SnapshotFiles,
         pool: Pool,
         ranges: fn(&Region) -> Vec<KeyRange>,
-        has_space: impl Fn() -> bool + Send + Sync + 'static,
+        has_space: impl Fn(Option<Received>) -> bool + Send + Sync + 'static,
         done: impl Fn(ReceivedSnapshot) + Send + Sync + 'static,
     ) -> SnapshotReceiver {
         SnapshotReceiver {
@@ -70,14 +77,14 @@ impl SnapshotReceiver {
         mut stream: Streaming<SnapshotRequest>,
     ) -> Result<(), Status> {
         let inner = &self.inner;
-        if !(inner.has_space)() {
-            return Err(Status::resource_exhausted("the disk has no room for it"));
-        }
+        self.check_space(None)?;
         let _slot = inner
             .slots
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("too many snapshots at once"))?;
         let header = self.read_header(shared, guest, &mut stream).await?;
+        let group = header.message.group;
+        self.check_space(Some(Received { group, bytes: 0 }))?;
         let ranges = (inner.ranges)(&header.state.region);
         let files = inner.files.clone();
         let writer = self.run_blocking(move || files.begin(ranges)).await?;
@@ -87,7 +94,10 @@ impl SnapshotReceiver {
             receiver: self,
             handle: Some(handle),
         };
-        match self.read_chunks(shared, guest, &mut stream, writer).await {
+        match self
+            .read_chunks(shared, guest, group, &mut stream, writer)
+            .await
+        {
             Ok(()) => {
                 unfinished.handle = None;
                 tracing::info!(
@@ -111,6 +121,14 @@ impl SnapshotReceiver {
                 );
                 Err(status)
             }
+        }
+    }
+
+    fn check_space(&self, received: Option<Received>) -> Result<(), Status> {
+        if (self.inner.has_space)(received) {
+            Ok(())
+        } else {
+            Err(Status::resource_exhausted("the disk has no room for it"))
         }
     }
 
@@ -147,13 +165,17 @@ impl SnapshotReceiver {
         &self,
         shared: &Shared,
         guest: &AdmittedStore,
+        group: GroupId,
         stream: &mut Streaming<SnapshotRequest>,
         mut writer: SnapshotWriter,
     ) -> Result<(), Status> {
+        let mut bytes = 0;
         loop {
             match shared.next(stream).await?.and_then(|request| request.kind) {
                 Some(Kind::Chunk(frame)) => {
                     check(guest, &frame).map_err(|refused| shared.refuse(refused))?;
+                    bytes += frame.payload.len() as u64;
+                    self.check_space(Some(Received { group, bytes }))?;
                     shared
                         .snapshots_in
                         .wait(frame.payload.len(), shared.env.now())
