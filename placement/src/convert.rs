@@ -180,6 +180,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             log_bytes: it.log_bytes,
             reserve_bytes: it.reserve_bytes,
             no_space_errors: it.no_space_errors,
+            lacks_room: it.lacks_room,
         }),
         regions: stats.region_count,
         is_busy: stats.is_busy,
@@ -234,6 +235,7 @@ pub(crate) fn space_to_proto(it: SpaceStats) -> pdpb::SpaceStats {
         log_bytes: it.log_bytes,
         reserve_bytes: it.reserve_bytes,
         no_space_errors: it.no_space_errors,
+        lacks_room: it.lacks_room,
     }
 }
 

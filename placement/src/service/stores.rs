@@ -22,7 +22,7 @@ use crate::state::{
     Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
     StoreLifecycle, StoreRecord,
 };
-use crate::view::StoreState;
+use crate::view::{StoreState, StoreStats};
 
 /// Time for which a registration watches the store that it would replace. It is below a store's timeout.
 const HOLDER_WATCH_TIME: Duration = Duration::from_millis(2_400);
@@ -294,8 +294,19 @@ impl Service {
         let to_verify = Cluster::new(leadership.coordinator().view(), &settings, group.now())
             .regions_to_verify(id);
         let load_splits = load_splits_to_proto(leadership.coordinator().load_splits(id));
+        let full_stores = |is_wanted: fn(&StoreStats) -> bool| {
+            let coordinator = leadership.coordinator();
+            let stores = coordinator.view().stores.iter();
+            let full = stores.filter(|(_, it)| it.stats.is_busy && is_wanted(&it.stats));
+            full.map(|(id, _)| id.0).collect()
+        };
         Ok(pdpb::StoreHeartbeatResponse {
             header: Some(header),
+            full_store_ids: full_stores(|_| true),
+            cramped_store_ids: full_stores(|stats| {
+                let space = stats.space.unwrap_or_default();
+                stats.available_bytes < space.reserve_bytes / 2
+            }),
             cluster_version: env!("CARGO_PKG_VERSION").into(),
             state: node_state(state).into(),
             wanted_replicas: wanted,

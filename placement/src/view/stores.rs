@@ -101,7 +101,7 @@ pub struct StoreStats {
     pub space: Option<SpaceStats>,
     /// The number of its replicas.
     pub regions: u32,
-    /// Whether the store currently cannot take more work.
+    /// Whether the store refuses new data at this moment, because its disk is nearly full.
     pub is_busy: bool,
     /// Whether the store's disk has no room for writes.
     pub is_out_of_space: bool,
@@ -155,6 +155,8 @@ pub struct SpaceStats {
     pub reserve_bytes: u64,
     /// The number of writes that a full disk or a quota has failed since the store's start.
     pub no_space_errors: u64,
+    /// Whether the store's flushes or compactions have had no room for some time.
+    pub lacks_room: bool,
 }
 
 /// A store's view of the network.

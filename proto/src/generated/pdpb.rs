@@ -804,6 +804,9 @@ pub struct SpaceStats {
     /// The number of writes that a full disk or a quota has failed since its start.
     #[prost(uint64, tag = "4")]
     pub no_space_errors: u64,
+    /// Whether its flushes or compactions have had no room for some time.
+    #[prost(bool, tag = "5")]
+    pub lacks_room: bool,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -988,6 +991,12 @@ pub struct StoreHeartbeatResponse {
     /// The record of the archive or standby needs a coordinator.
     #[prost(bool, tag = "1031")]
     pub has_archive: bool,
+    /// The stores that refuse new data for lack of disk space.
+    #[prost(uint64, repeated, tag = "1032")]
+    pub full_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// Those of them that have used more than half of their reserve.
+    #[prost(uint64, repeated, tag = "1033")]
+    pub cramped_store_ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// TinyKV: an order to replace a lost region by an empty one.
 #[derive(Clone, PartialEq, ::prost::Message)]

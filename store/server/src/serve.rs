@@ -25,6 +25,7 @@ pub(crate) mod request;
 pub mod routing;
 pub(crate) mod write;
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -73,6 +74,8 @@ pub(crate) struct Shared {
     /// The state received from placement, including the cluster version in force.
     pub(crate) cluster: Arc<ClusterState>,
     pub(crate) blocked: blocked::BlockedRequests,
+    /// The bytes that large commits in flight may copy ([`full_disk::Copies`]).
+    copying_bytes: Arc<AtomicU64>,
     pub(crate) pauses: Arc<Pauses>,
     pub(crate) long_reads: Arc<LongReads>,
     pub(crate) metrics: Metrics,
@@ -198,6 +201,7 @@ impl Calls {
                 stop,
                 cluster: Arc::clone(&context.cluster),
                 blocked: blocked::BlockedRequests::default(),
+                copying_bytes: Arc::default(),
                 pauses: Arc::clone(&context.pauses),
                 long_reads: Arc::clone(&context.long_reads),
                 metrics: Metrics::default(),

@@ -3,13 +3,14 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use tinykv_command::{Command, Operation};
 use tinykv_keys::cluster_version::PAGED_STRINGS_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::{IdentityRecord, MetadataFiles};
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_proto::metapb;
-use tinykv_replica::{Command as Envelope, RegionEpoch};
+use tinykv_replica::{Command as Envelope, RegionEpoch, StoreId};
 use tinykv_transaction::Timestamp;
 use tinykv_types::workspace::StringForm;
 use tokio::sync::watch;
@@ -42,6 +43,16 @@ pub struct ClusterState {
     whole_strings: Arc<()>,
     /// Whether the cluster writes or follows an archive.
     has_archive: watch::Sender<bool>,
+    /// The stores that refuse new data, or `None` if none does.
+    full_stores: ArcSwapOption<FullStores>,
+}
+
+/// The stores whose disks are full, as placement has last reported them.
+#[derive(Debug, Default)]
+pub(crate) struct FullStores {
+    pub(crate) all: Vec<StoreId>,
+    /// Those that have used more than half of their reserve.
+    pub(crate) cramped: Vec<StoreId>,
 }
 
 impl ClusterState {
@@ -62,6 +73,7 @@ impl ClusterState {
             record,
             whole_strings: Arc::default(),
             has_archive: watch::Sender::default(),
+            full_stores: ArcSwapOption::empty(),
         }
     }
 
@@ -189,6 +201,16 @@ impl ClusterState {
     pub(crate) fn set_cluster_version(&self, version: u32) {
         self.cluster_version.fetch_max(version, Ordering::Relaxed);
         self.knows_version.store(true, Ordering::Release);
+    }
+
+    /// Returns the stores whose disks are full, unless there are none.
+    pub(crate) fn full_stores(&self) -> Option<Arc<FullStores>> {
+        self.full_stores.load_full()
+    }
+
+    pub(crate) fn set_full_stores(&self, stores: FullStores) {
+        let stores = (!stores.all.is_empty()).then(|| Arc::new(stores));
+        self.full_stores.store(stores);
     }
 
     pub(crate) fn set_placement_responds(&self, hears: bool) {

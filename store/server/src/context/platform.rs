@@ -23,6 +23,7 @@ use tinykv_node::handle::{NodeStats, RequestTarget};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
+use tinykv_node::storage::reserve::DiskState;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::identity::Registrations;
 use tinykv_process::process::Stop;
@@ -142,6 +143,8 @@ pub trait LocalNode {
     fn is_connected(&self, store: StoreId) -> bool;
     /// Returns whether the disk is nearly full.
     fn disk_is_low(&self) -> bool;
+    /// Returns the result of the latest check of the disk.
+    fn disk(&self) -> DiskState;
     /// Returns whether the disk has been full for long enough that other stores have taken over
     /// every leadership they can.
     fn is_shortage_lasting(&self) -> bool;

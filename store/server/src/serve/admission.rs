@@ -79,9 +79,13 @@ impl Admission {
 
     /// Waits until a command of `bytes` bytes may be proposed. The reservation must be held until the
     /// command's outcome is known.
+    ///
+    /// A full disk takes only deletes, and may have no room to compact without them. They therefore wait
+    /// only for flushes.
     pub(super) async fn admit_command(
         &self,
         bytes: usize,
+        is_disk_full: bool,
         clock: impl Fn() -> Duration,
         deadline: Duration,
         sleep: Sleep<'_>,
@@ -90,6 +94,7 @@ impl Admission {
         let (arrival, mut uncounted) = (now, Some(bytes));
         while let pressure = self.lsm.pressure()
             && pressure.fraction > 0.0
+            && (pressure.cause == PressureCause::Memtables || !is_disk_full)
         {
             let start_by = latest_start(arrival, deadline);
             let delay = self

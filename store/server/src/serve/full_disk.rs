@@ -5,46 +5,148 @@
 //! because a pop rewrites pages too. Units are therefore refused while they are evaluated, and a
 //! transaction's coordinator informs its participants.
 //!
-//! A transactional delete copies an inline value into the key's history, and only a later rewrite frees
-//! the original. Such deletes wait whenever they would take the space that flushes need.
+//! A region takes no new data if a majority of its replicas cannot. Its followers would otherwise use up
+//! their reserves, and could not commit the deletes that free space.
+//!
+//! Deletes take space before they free any. They wait while the engine has no room for a step and is
+//! busy with earlier ones (L12).
+//!
+//! The commit of a transaction copies each key's inline value into its history, and only a later rewrite
+//! frees the original. A commit cannot be refused for good, so its prewrite is refused unless the copies
+//! fit. Near the reserve, large commits run one at a time.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tinykv_command::locking::{Intent, Locking};
 use tinykv_command::steps::{Change, StepList};
 use tinykv_command::{Operation, Percolator, Shorthand, Swap, archive};
-use tinykv_lsm::Lsm;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::options::DISK_RESERVE_BYTES;
+use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 use tinykv_transaction::command::Action;
+use tinykv_transaction::record::INLINE_BYTES_MAX;
 
 use super::Calls;
 use super::routing::{RegionError, Target};
+use crate::context::cluster::FullStores;
 
 /// Suggested retry delay while a store with a full disk transfers its leaderships.
 const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Suggested retry delay while compactions free the space of earlier deletes.
-const RECLAIM_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The refusal of a delete while compactions free the space of earlier ones.
+const NOT_FREED_YET: RegionError = RegionError::Busy {
+    reason: "the disk is full, and earlier deletes have not freed their space yet",
+    wait: Duration::from_millis(100),
+};
+
+/// The number of keys from which a command's copies are counted. The reserve absorbs smaller ones.
+const COUNTED_KEYS_MIN: usize = 64;
+
+/// The space that the copies of a command in flight may take. Dropping it ends the claim.
+pub(super) struct Copies {
+    total: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl Drop for Copies {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
 
 impl Calls {
-    /// Refuses an operation for which a nearly full disk has no room.
-    pub(super) fn check_on_full_disk(
+    /// Refuses an operation for which the disks have no room. The result must be held until the
+    /// operation's outcome is known.
+    pub(super) fn check_room(
         &self,
         target: &Target,
         operation: &Operation,
-    ) -> Result<(), RegionError> {
-        if adds_data(operation) {
+        is_disk_full: bool,
+    ) -> Result<Option<Copies>, RegionError> {
+        let full_follower = self.full_follower(target.region);
+        if (is_disk_full || full_follower.is_some()) && adds_data(operation) {
             return Err(self.no_space(target));
         }
-        let copies = matches!(operation, Operation::Percolator(Percolator::Prewrite(it))
-    if it.mutations.iter().any(|it| it.action == Action::Delete));
-        if copies && !has_room_for_copies(self.shared.platform.lsm()) {
-            return Err(RegionError::Busy {
-                reason: "the disk is full, and earlier deletes have not freed their space yet",
-                wait: RECLAIM_RETRY_DELAY,
-            });
+        let lsm = self.shared.platform.lsm();
+        if is_disk_full && fills_memtables(operation) && lsm.waiting_portions() > 0 {
+            return Err(NOT_FREED_YET);
         }
-        Ok(())
+        let Operation::Percolator(command) = operation else {
+            return Ok(None);
+        };
+        let keys = copied_keys(command);
+        let bytes = (keys * INLINE_BYTES_MAX) as u64;
+
+        // A full follower is assumed to have just the room for a step, or the smallest reserve.
+        let spare_bytes = || match full_follower {
+            Some(_) => lsm
+                .spare_bytes()
+                .min(lsm.step_bytes().max(DISK_RESERVE_BYTES)),
+            None => lsm.spare_bytes(),
+        };
+
+        // Locks free nothing before their commit, so they must leave room for the rewrite of one table.
+        // The copies of a large command must leave as much as they take.
+        if matches!(command, Percolator::Prewrite(_)) {
+            let is_cramped = is_disk_full && lsm.spare_bytes() < lsm.step_bytes() / 2
+                || self
+                    .needed_follower(target.region, |it| &it.cramped)
+                    .is_some();
+            if keys > 0 && is_cramped {
+                return Err(NOT_FREED_YET);
+            }
+            if keys >= COUNTED_KEYS_MIN && spare_bytes() / 2 < bytes {
+                let store = full_follower.unwrap_or(self.shared.store);
+                return Err(RegionError::DiskFull { store });
+            }
+        }
+        if keys < COUNTED_KEYS_MIN || !commits(command) {
+            return Ok(None);
+        }
+
+        // The engine counts the copies only once the command is applied.
+        let total = Arc::clone(&self.shared.copying_bytes);
+        let others = total.fetch_add(bytes, Ordering::Relaxed);
+        let copies = Copies { total, bytes };
+        if others > 0 && spare_bytes() < lsm.step_bytes() + others + bytes {
+            return Err(NOT_FREED_YET);
+        }
+        Ok(Some(copies))
+    }
+
+    /// Returns whether a region that this store leads must refuse writes that add data.
+    pub(crate) fn lacks_space(&self, group: GroupId) -> bool {
+        self.shared.platform.disk_is_low() || self.full_follower(group).is_some()
+    }
+
+    /// Returns a full store without which the region has no majority.
+    fn full_follower(&self, group: GroupId) -> Option<StoreId> {
+        self.needed_follower(group, |it| &it.all)
+    }
+
+    /// Returns one of the selected full stores, if the region has no majority without them.
+    fn needed_follower(
+        &self,
+        group: GroupId,
+        select: fn(&FullStores) -> &[StoreId],
+    ) -> Option<StoreId> {
+        let (shared, full) = (&self.shared, self.shared.cluster.full_stores()?);
+        let full = select(&full);
+        if planted(Mutant::FullMajorityIgnored) {
+            return None;
+        }
+        let view = shared.platform.directory().group(group)?.view();
+        let peers = &view.state.as_ref()?.region.peers;
+        let stores = || peers.iter().filter(|it| it.role.votes()).map(|it| it.store);
+        let is_full = |store: &StoreId| *store != shared.store && full.contains(store);
+        let follower = stores().find(is_full)?;
+        let can_write = |store: &StoreId| {
+            *store == shared.store || !is_full(store) && shared.platform.is_connected(*store)
+        };
+        (2 * stores().filter(can_write).count() <= stores().count()).then_some(follower)
     }
 
     /// Returns the error for a write that adds data to a full disk.
@@ -53,12 +155,19 @@ impl Calls {
             Ok(entry) => entry.view(),
             Err(error) => return error,
         };
+        if let Some(store) = self.full_follower(target.region) {
+            return RegionError::DiskFull { store };
+        }
         let peers = view.state.as_ref().map_or(0, |it| it.region.peers.len());
-        no_space(
-            self.shared.store,
-            peers,
-            self.shared.platform.is_shortage_lasting(),
-        )
+        let platform = &self.shared.platform;
+
+        // A flush may free more than expected within a moment. With other peers, one may also take over.
+        let lasts = if peers < 2 {
+            platform.is_out_of_space()
+        } else {
+            platform.is_shortage_lasting()
+        };
+        no_space(self.shared.store, lasts)
     }
 
     /// Refuses a command of a transaction that adds data, if the disk is full. Commands that end
@@ -68,7 +177,7 @@ impl Calls {
         target: &Target,
         command: &Locking,
     ) -> Result<(), RegionError> {
-        if self.shared.platform.disk_is_low() && extends_transaction(command) {
+        if self.lacks_space(target.region) && extends_transaction(command) {
             Err(self.no_space(target))
         } else {
             Ok(())
@@ -76,9 +185,40 @@ impl Calls {
     }
 }
 
-/// Returns whether a removal may write more than it frees for a while.
-pub(crate) fn has_room_for_copies(lsm: &Lsm) -> bool {
-    lsm.spare_bytes() >= lsm.options().table_bytes_max / 2
+/// Returns whether clients can send enough of an operation to fill memtables. The others are few and
+/// small, and reads or the removal of garbage may wait for them.
+fn fills_memtables(operation: &Operation) -> bool {
+    !matches!(
+        operation,
+        Operation::AdvanceTime
+            | Operation::RaiseSafePoint(_)
+            | Operation::Journal(_)
+            | Operation::Destroy { .. }
+            | Operation::DeleteRange { .. }
+            | Operation::Percolator(Percolator::Heartbeat { .. } | Percolator::CheckStatus(_))
+    )
+}
+
+/// Returns the number of keys whose values a command copies, or whose deletes it prepares.
+fn copied_keys(command: &Percolator) -> usize {
+    match command {
+        Percolator::Prewrite(prewrite) => {
+            let mutations = prewrite.mutations.iter();
+            mutations.filter(|it| it.action == Action::Delete).count()
+        }
+        Percolator::Commit { keys, .. }
+        | Percolator::Resolve {
+            commit: Some(_),
+            keys,
+            ..
+        } => keys.len(),
+        _ => 0,
+    }
+}
+
+/// Returns whether a command with [`copied_keys`] makes the copies itself.
+fn commits(command: &Percolator) -> bool {
+    !matches!(command, Percolator::Prewrite(it) if !it.is_one_phase)
 }
 
 /// Returns whether an operation is known to add data.
@@ -131,14 +271,14 @@ fn extends_transaction(command: &Locking) -> bool {
     }
 }
 
-/// Returns the error for a write that needs space on a full disk. The error is retryable while
-/// another of the region's `peers` may still take over, and final once the shortage persists.
-fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
-    if peers < 2 || lasts {
+/// Returns the error for a write that needs space on a full disk. The error is retryable at first, and final
+/// once the shortage `lasts`.
+fn no_space(store: StoreId, lasts: bool) -> RegionError {
+    if lasts {
         RegionError::DiskFull { store }
     } else {
         RegionError::Busy {
-            reason: "the disk is full, and leadership is moving to another store",
+            reason: "the disk has just become full",
             wait: TRANSFER_RETRY_DELAY,
         }
     }
@@ -152,15 +292,14 @@ mod tests {
     use crate::serve::convert::error_to_proto;
 
     #[test]
-    fn a_full_disk_is_retryable_while_leadership_may_still_move() {
-        let told = |peers, lasts| {
-            let error = no_space(StoreId(1), peers, lasts);
+    fn a_full_disk_is_retryable_until_the_shortage_lasts() {
+        let told = |lasts| {
+            let error = no_space(StoreId(1), lasts);
             let told = error_to_proto(&error, KeyView::Raw);
             (told.server_is_busy.is_some(), told.disk_full.is_some())
         };
         let (retried, failed) = ((true, false), (false, true));
-        assert_eq!(told(3, false), retried);
-        assert_eq!(told(3, true), failed);
-        assert_eq!(told(1, false), failed, "nobody else can lead it");
+        assert_eq!(told(false), retried);
+        assert_eq!(told(true), failed);
     }
 }

@@ -16,6 +16,7 @@ use tinykv_process::memory::Reservation;
 use tinykv_raft::Term;
 use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
+use super::full_disk::Copies;
 use super::metrics::Kind;
 use super::read::node_target;
 use super::routing::{RegionError, Target};
@@ -79,9 +80,8 @@ impl Calls {
     ) -> Result<Reply, ServeError> {
         let operation = &command.operation;
         let entry = self.check_local_leader(target)?;
-        if self.shared.platform.disk_is_low() {
-            self.check_on_full_disk(target, operation)?;
-        }
+        let is_disk_full = self.shared.platform.disk_is_low();
+        let copies = self.check_room(target, operation, is_disk_full)?;
         let keys = load::keys_written(operation);
         let spans = if entry.traffic().is_watched() {
             load::spans_written(operation)
@@ -94,7 +94,7 @@ impl Calls {
         let permit = self
             .shared
             .admission
-            .admit_command(len, clock, deadline, &sleep)
+            .admit_command(len, is_disk_full, clock, deadline, &sleep)
             .await?;
         if self.shared.pauses.blocks(operation, clock) {
             Box::pin(
@@ -127,6 +127,7 @@ impl Calls {
         }
         let held = (
             permit,
+            copies,
             commit.filter(|_| !planted(Mutant::CommitClosedEarly)),
         );
         let proposal = Proposal {
@@ -171,7 +172,7 @@ struct Proposal<'a> {
 }
 
 /// The reservations that last until a command's outcome is known.
-type Reservations = (Reservation, Option<Guard>);
+type Reservations = (Reservation, Option<Copies>, Option<Guard>);
 
 impl Proposal<'_> {
     async fn outcome(mut self) -> Outcome<Reply> {

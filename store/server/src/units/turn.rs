@@ -146,7 +146,7 @@ impl UnitService {
             Arc::clone(&self.state),
             self.shared.platform.env().random_u64(),
         );
-        let has_space = !self.shared.platform.disk_is_low();
+        let has_space = !self.lacks_space(to.target.region);
         let form = self.shared.cluster.string_form();
         // gRPC copies a response, and the next long read must not take its memory before that. This store's
         // Redis port counts its replies itself.

@@ -15,8 +15,10 @@ use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::RequestTarget;
 use tinykv_node::metrics::slowness::Latencies;
+use tinykv_node::options::DISK_RESERVE_BYTES;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
+use tinykv_node::storage::reserve::DiskState;
 use tinykv_node::transport::{StoreRegistry, Unreachable};
 use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
@@ -362,6 +364,13 @@ impl LocalNode for SimPlatform {
                 .push(Syscall::Probe("write_came_to_a_full_disk"));
         }
         is_low
+    }
+
+    fn disk(&self) -> DiskState {
+        DiskState {
+            reserve_bytes: DISK_RESERVE_BYTES,
+            ..DiskState::default()
+        }
     }
 
     fn is_shortage_lasting(&self) -> bool {

@@ -19,6 +19,7 @@ use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::readiness::Readiness;
 use tinykv_node::regions::directory::Directory;
+use tinykv_node::storage::reserve::DiskState;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::identity::Registrations;
 use tinykv_process::spawn::Tasks;
@@ -172,6 +173,10 @@ impl LocalNode for NodePlatform {
 
     fn disk_is_low(&self) -> bool {
         self.node.disk_is_low()
+    }
+
+    fn disk(&self) -> DiskState {
+        self.node.disk()
     }
 
     fn is_shortage_lasting(&self) -> bool {

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use tinykv_command::value::PlacementTime;
-use tinykv_engine::Engine;
 use tinykv_node::metrics::slowness::Slowness;
-use tinykv_node::options::DISK_RESERVE_BYTES;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
 
 use super::flows::{FlowBaseline, Interval};
 use super::recreation::Recreations;
@@ -17,7 +16,9 @@ use super::timer_delay::TimerDelays;
 use super::tombstones::{self, RegistrationKeeper, TombstoneCursor};
 use super::{rebuild, version};
 use crate::context::background::task_failure;
+use crate::context::cluster::FullStores;
 use crate::context::placement::{CallError, directory_failure};
+use crate::context::platform::Platform;
 use crate::regions::RegionsContext;
 use crate::regions::load_split::watch::Thresholds;
 
@@ -83,7 +84,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             network: platform.network(),
             integrity: Some(context.integrity.stats(&context)),
             task_failure: task_failure(&context).unwrap_or_default(),
-            space: Some(space_stats(platform.engine(), platform.no_space_errors())),
+            space: Some(space_stats(platform)),
             timer_delay_us: Some(delays.median_us()),
             snapshot_bytes: platform.stats().snapshot_bytes,
         };
@@ -96,6 +97,15 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             .integrity
             .on_heartbeat(&context, requested.copied().map(GroupId).collect());
         context.cluster.set_placement_responds(answer.is_ok());
+
+        // Without an answer the list is forgotten, because it would refuse writes for as long as placement
+        // is down.
+        let ids = |ids: &[u64]| ids.iter().copied().map(StoreId).collect();
+        let full = answer.as_ref().map(|it| FullStores {
+            all: ids(&it.full_store_ids),
+            cramped: ids(&it.cramped_store_ids),
+        });
+        context.cluster.set_full_stores(full.unwrap_or_default());
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
@@ -183,12 +193,14 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     interval.clamp(INTERVAL_MIN, context.intervals.store_heartbeat_max)
 }
 
-fn space_stats(engine: &Engine, no_space_errors: u64) -> pdpb::SpaceStats {
+fn space_stats(platform: &dyn Platform) -> pdpb::SpaceStats {
+    let engine = platform.engine();
     pdpb::SpaceStats {
         garbage_bytes: engine.lsm().garbage_bytes(),
         log_bytes: engine.log_reader().file_bytes() + engine.spill().bytes(),
-        reserve_bytes: DISK_RESERVE_BYTES,
-        no_space_errors,
+        reserve_bytes: platform.disk().reserve_bytes,
+        no_space_errors: platform.no_space_errors(),
+        lacks_room: platform.disk().lacks_room,
     }
 }
 
@@ -203,7 +215,8 @@ fn stats(context: &RegionsContext, started: Duration, told: Option<Interval>) ->
         .unwrap_or_else(|error| {
             tracing::debug!("cannot determine the free space: {error}");
             0
-        });
+        })
+        .saturating_add(platform.disk().held_bytes);
     let flow = told.map(|told| told.flow).unwrap_or_default();
     let count = u32::try_from(platform.directory().count()).unwrap_or(u32::MAX);
     pdpb::StoreStats {

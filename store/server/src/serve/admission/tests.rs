@@ -24,8 +24,9 @@ fn admission() -> (TempDir, Admission) {
 
 /// Offers a command whose timers expire at once.
 fn admit(admission: &Admission, bytes: usize) -> Result<Reservation, Overload> {
-    let admitted =
-        admission.admit_command(bytes, || Duration::ZERO, WAIT_MAX, &|_| Box::pin(ready(())));
+    let admitted = admission.admit_command(bytes, false, || Duration::ZERO, WAIT_MAX, &|_| {
+        Box::pin(ready(()))
+    });
     admitted.now_or_never().expect("it does not wait")
 }
 

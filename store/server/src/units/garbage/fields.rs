@@ -15,7 +15,6 @@ use tinykv_types::source::{Source, Unavailable, ValuePart};
 use crate::context::StoreContext;
 use crate::context::background::{propose, read_region};
 use crate::context::task_failures::Task;
-use crate::serve::full_disk::has_room_for_copies;
 
 /// Size of the log entries after which a round purges no further field.
 pub(super) const ROUND_BYTES_MAX: usize = 16 << 20;
@@ -42,7 +41,8 @@ pub(super) async fn purge(
         let mut checked = Vec::new();
         loop {
             // A purge writes more than it frees until a compaction has run.
-            let is_full = platform.disk_is_low() && !has_room_for_copies(platform.lsm());
+            let lsm = platform.lsm();
+            let is_full = platform.disk_is_low() && lsm.spare_bytes() < lsm.step_bytes() / 2;
             if *bytes_left == 0 || is_full || context.stop.is_requested() {
                 return None;
             }
