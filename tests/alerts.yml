@@ -79,6 +79,16 @@ tests:
             exp_annotations:
               summary: "the disk of a is nearly full: it refuses writes"
               runbook: docs/troubleshooting.md#a-disk-is-full
+  # A store has no room to compact for a while.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x4 }
+      - { series: tinykv_maintenance_lacks_room, values: 0 1 1 0 0 }
+    promql_expr_test:
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{ labels: '{alertname="TinykvMaintenanceLacksRoom"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 3h, exp_samples: [] }
   # A move, then one store down, then two.
   - interval: 1h
     input_series:

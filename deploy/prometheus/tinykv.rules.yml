@@ -65,6 +65,14 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} is nearly full: it refuses writes"
           runbook: docs/troubleshooting.md#a-disk-is-full
+      - alert: TinykvMaintenanceLacksRoom
+        expr: tinykv_maintenance_lacks_room == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no room to flush or compact: deleting single keys may free nothing"
+          runbook: docs/troubleshooting.md#a-disk-is-full
       - alert: TinykvDiskStalled
         expr: tinykv_disk_is_stalled == 1
         for: 1m

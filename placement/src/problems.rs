@@ -19,6 +19,9 @@ use crate::view::StoreState;
 pub use kind::ProblemKind;
 pub use verdict::Verdict;
 
+/// The state and the remedy of a store whose engine cannot free space by itself.
+pub const LACKS_ROOM: &str = "has no room to flush or compact: add a store, make its disk larger, remove other files from it, or delete whole ranges with `del --prefix`";
+
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
 /// store takes five seconds to consider its disk healthy again.
 const STALL_REPORTED_MS: u64 = 8_000;
@@ -200,7 +203,7 @@ fn operator_problem(overview: &OverviewResponse) -> Option<Problem> {
     let operator = stuck.clone().max_by_key(|it| it.stuck_ms)?;
     let others = match stuck.count() - 1 {
         0 => String::new(),
-        count => format!(", and {count} more are stuck"),
+        count => format!(" (other stuck operators: {count})"),
     };
     let text = format!(
         "operator {} ({}) of region {} has been stuck for {} s at the step `{}`{others}",
@@ -314,7 +317,7 @@ fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
     let stores = overview.stores.iter();
     let irreparable = stores.flat_map(|it| &it.irreparable_region_ids).min();
     let irreparable = irreparable.map(|id| {
-        let text = format!("every replica of region {id} is damaged: some keys need a backup");
+        let text = format!("every replica of region {id} is damaged: overwrite or delete the keys that fail; if that does not end it, they need a backup");
         let arguments = format!("region give-up {id}  # export its readable keys first");
         Problem::new(ProblemKind::Irreparable, text, &arguments)
     });
@@ -447,7 +450,10 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
         // The store's last report is stale, so skip the other checks.
         return vec![Problem::about(ProblemKind::Silent, id, text, &arguments)];
     }
-    if status.is_out_of_space {
+    if status.space.is_some_and(|it| it.lacks_room) {
+        let text = format!("store {id} ({address}) {LACKS_ROOM}");
+        problems.push(Problem::about(ProblemKind::Full, id, text, "store list"));
+    } else if status.is_out_of_space {
         let text = format!(
             "store {id} ({address}) has no space for writes: add a store, make its disk larger, or delete data"
         );

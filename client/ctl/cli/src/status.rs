@@ -114,6 +114,9 @@ pub(crate) struct Store {
     pub(crate) labels: Vec<String>,
     /// Whether its disk has no room for writes.
     pub(crate) is_out_of_space: bool,
+    /// Whether its flushes or compactions have no room either.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_room: bool,
     /// The error from failing flushes or compactions; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) maintenance_failure: String,
@@ -453,6 +456,7 @@ fn store_from_proto(status: &StoreStatus) -> Store {
             .map(|label| format!("{}={}", label.key, label.value))
             .collect(),
         is_out_of_space: status.is_out_of_space,
+        lacks_room: space.lacks_room,
         maintenance_failure: status.maintenance_failure.clone(),
         task_failure: status.task_failure.clone(),
         stalled_ms: status.stalled_ms,

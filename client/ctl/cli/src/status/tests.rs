@@ -1,5 +1,7 @@
 use tinykv_placement::problems::Probe;
-use tinykv_proto::placement::{OverviewResponse, RegionStatus, Settings, StoreStatus};
+use tinykv_proto::placement::{
+    OperatorStatus, OverviewResponse, RegionStatus, Settings, StoreStatus,
+};
 use tinykv_proto::{metapb, pdpb};
 
 use super::{Overview, feeds, region_from_proto};
@@ -89,6 +91,32 @@ fn a_store_problem_is_reported_with_its_remedy() {
              or delete data",
             "store 3 cannot be reached at 127.0.0.1:20162 from store 1, 2: connection refused; \
              check its --advertise-addr and the network",
+        ]
+    );
+}
+
+#[test]
+fn a_stuck_operator_is_a_problem_after_half_a_minute() {
+    let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
+    let mut answer = answer(stores, 6, 6);
+    let operator = |id, stuck_ms| OperatorStatus {
+        id,
+        region_id: 7,
+        kind: "replace-replica".to_owned(),
+        steps: vec!["add learner".to_owned(), "exchange".to_owned()],
+        step: 1,
+        stuck_ms,
+        ..OperatorStatus::default()
+    };
+    answer.operators = vec![operator(1, None), operator(2, Some(20_000))];
+    assert_eq!(Overview::of(&answer).problems, [""; 0]);
+    let stuck = [operator(3, Some(31_000)), operator(4, Some(45_000))];
+    answer.operators.extend(stuck);
+    assert_eq!(
+        Overview::of(&answer).problems,
+        [
+            "operator 4 (replace-replica) of region 7 has been stuck for 45 s at the step \
+          `exchange` (other stuck operators: 1)"
         ]
     );
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
+use tinykv_placement::problems::LACKS_ROOM;
 use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
 use tinykv_proto::placement::{OverviewRequest, StoreStatus};
@@ -169,6 +170,9 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         .iter()
         .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone)
         .filter_map(|store| {
+            if store.lacks_room {
+                return Some(format!("store {} {LACKS_ROOM}", store.id));
+            }
             let when = if store.is_out_of_space {
                 "now".to_owned()
             } else {
