@@ -17,7 +17,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
 use super::{
-    advance_time, decode_live, execute_steps, find_wrong_type, load_state, paged, region_time,
+    Mode, advance_time, decode_live, execute_steps, find_wrong_type, load_state, paged, region_time,
 };
 
 pub(super) fn apply(
@@ -27,6 +27,13 @@ pub(super) fn apply(
 ) -> Result<Reply, NeedsKeys> {
     let list = update.steps();
     let keys: Vec<Bytes> = list.keys().cloned().collect();
+
+    // A journal or an archive may record the value that is removed.
+    let state = load_state(context);
+    let is_recorded = state.has_journal() || state.archive.mode != Mode::Off;
+    if matches!(update, Shorthand::Remove { .. }) && !is_recorded {
+        context.omit_payloads();
+    }
     let mut before = context.multi_get(&keys)?;
     let mut values = BTreeMap::new();
     for (key, stored) in keys.iter().zip(&before) {
@@ -56,7 +63,7 @@ pub(super) fn apply(
         );
     }
     // A journal must not record the removal of an expired value, which other replicas may lack.
-    if load_state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
+    if state.has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
         for (key, stored) in keys.iter().zip(&mut before) {
             stored.take_if(|_| !values.contains_key(key));
         }

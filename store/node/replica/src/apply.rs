@@ -152,6 +152,12 @@ impl ApplyContext<'_> {
         keys.map(|key| self.get(key))
     }
 
+    /// Declares that the command uses only the headers of large values. The rest may then be missing from
+    /// what it reads, and a value that is damaged on the disk does not stop the replica.
+    pub fn omit_payloads(&mut self) {
+        self.staged.omits_payloads = true;
+    }
+
     /// Like [`ApplyContext::multi_get`], for ascending keys whose range is probably empty.
     pub fn multi_get_new(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, NeedsKeys> {
         if let [first, .., last] = keys

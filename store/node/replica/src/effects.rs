@@ -266,6 +266,8 @@ pub struct ValueFetch {
     pub entry: EntryId,
     /// Engine keys.
     pub keys: Vec<Bytes>,
+    /// Whether the headers of large values are enough.
+    pub omits_payloads: bool,
 }
 
 /// A request to checksum a region as of its last applied entry.

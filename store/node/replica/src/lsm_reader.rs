@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 use tinykv_lsm::{Cached, Lsm, LsmError, Snapshot};
 
+use crate::effects::ValueFetch;
 use crate::machine::{KeyRange, Lookup, ReadError, Reader};
 
 /// Decides whether to retry a failed read, given the error and the number of earlier failures. It
@@ -40,6 +41,22 @@ impl<'a> LsmReader<'a> {
                 done => return done.map_err(|error| ReadError(error.to_string())),
             }
         }
+    }
+}
+
+impl ValueFetch {
+    /// Reads the values, and returns them with their keys.
+    ///
+    /// # Errors
+    /// A table cannot be read.
+    pub fn read(&self, snapshot: &Snapshot) -> Result<Vec<(Bytes, Option<Bytes>)>, LsmError> {
+        let values = if self.omits_payloads {
+            let headers = self.keys.iter().map(|key| snapshot.get_header(key));
+            headers.collect::<Result<_, _>>()?
+        } else {
+            snapshot.multi_get(&self.keys)?
+        };
+        Ok(self.keys.iter().cloned().zip(values).collect())
     }
 }
 

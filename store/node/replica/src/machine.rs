@@ -186,6 +186,8 @@ pub(crate) struct StagedWrites {
     pub(crate) writes: Vec<Write>,
     pub(crate) machine: Option<Bytes>,
     pub(crate) observed: Vec<Observation>,
+    /// See [`ApplyContext::omit_payloads`].
+    pub(crate) omits_payloads: bool,
 }
 
 /// A change that a command makes to the engine.

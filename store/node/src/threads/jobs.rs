@@ -60,11 +60,10 @@ impl<S: StateMachine> Jobs<S> {
         let snapshot = self.engine.lsm().snapshot();
         let shards = Arc::clone(&self.shards);
         self.pool.push_resumable(Box::new(move || {
-            let values = match snapshot.multi_get(&fetch.keys) {
+            let values = match fetch.read(&snapshot) {
                 Err(LsmError::Io { source }) if is_shortage(&source) => return JobProgress::Again,
                 other => other.map_err(read_error),
             };
-            let values = values.map(|values| fetch.keys.iter().cloned().zip(values).collect());
             shards.post(Event::ValuesFetched {
                 group: fetch.group,
                 entry: fetch.entry,

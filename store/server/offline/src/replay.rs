@@ -162,7 +162,7 @@ impl Replay<'_> {
                 }
                 Effect::FetchValues(fetch) => {
                     let snapshot = self.engine.lsm().snapshot();
-                    self.inbox.push(fetch_values(&snapshot, fetch));
+                    self.inbox.push(fetch_values(&snapshot, &fetch));
                 }
                 Effect::Publish(RegionChange::Region { state, .. }) => {
                     let known = self.memberships.entry(state.region.id).or_default();
@@ -236,9 +236,8 @@ impl Replay<'_> {
     }
 }
 
-fn fetch_values(snapshot: &Snapshot, fetch: ValueFetch) -> Event {
-    let values = snapshot.multi_get(&fetch.keys);
-    let values = values.map(|values| fetch.keys.into_iter().zip(values).collect());
+fn fetch_values(snapshot: &Snapshot, fetch: &ValueFetch) -> Event {
+    let values = fetch.read(snapshot);
     Event::ValuesFetched {
         group: fetch.group,
         entry: fetch.entry,

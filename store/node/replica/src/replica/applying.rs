@@ -277,7 +277,13 @@ impl<S: StateMachine> Replica<S> {
                 Ok(Progress::Done(Ok(Some(Answer::Applied { entry, reply }))))
             }
             Err(NeedsKeys(keys)) => {
-                self.park(entry, keys, run);
+                let fetch = ValueFetch {
+                    group: self.group,
+                    entry,
+                    keys,
+                    omits_payloads: staged.omits_payloads,
+                };
+                self.park(fetch, run);
                 Ok(Progress::Parked)
             }
         }
@@ -323,7 +329,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn park(&mut self, entry: EntryId, keys: Vec<Bytes>, run: &mut Run<'_, S::Reply>) {
+    fn park(&mut self, fetch: ValueFetch, run: &mut Run<'_, S::Reply>) {
+        let (entry, keys) = (fetch.entry, &fetch.keys);
         let fetched = match self.parked.take() {
             Some(parked) if parked.entry == entry => parked.fetched,
             _ => Default::default(),
@@ -339,11 +346,7 @@ impl<S: StateMachine> Replica<S> {
             is_waiting: true,
             fetched,
         });
-        run.effects.value_fetches.push(ValueFetch {
-            group: self.group,
-            entry,
-            keys,
-        });
+        run.effects.value_fetches.push(fetch);
     }
 
     fn answer(

@@ -358,7 +358,9 @@ impl Store {
                 let entries = Ok(entries);
                 self.answer_later(now, Event::EntriesFetched { request, entries });
             }
-            Effect::FetchValues(ValueFetch { group, entry, keys }) => {
+            Effect::FetchValues(ValueFetch {
+                group, entry, keys, ..
+            }) => {
                 let value = |key: Bytes| {
                     let value = self.lsm.current.data.get(&key).cloned();
                     (key, value)

@@ -364,6 +364,7 @@ async fn a_read_waits_out_a_resource_shortage_without_damage() {
             group: GROUP,
             entry: entry.id,
             keys: vec![Bytes::from_static(b"r1")],
+            omits_payloads: false,
         });
         wait_in_vain(&bench).await;
         bench.env.clear_faults();
