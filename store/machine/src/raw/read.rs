@@ -439,6 +439,23 @@ impl View<'_> {
         self.lookup(&space.engine_key(key))
     }
 
+    /// Like [`View::get_stored`], but the payload of a string may be incomplete.
+    ///
+    /// # Errors
+    /// Same as [`View::get_stored`].
+    pub fn get_stored_metadata(
+        &self,
+        space: Space,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, ViewError> {
+        let header = self.get_stored_header(space, key)?;
+        let is_string = |it| StoredValue::decode(it).is_ok_and(|it| it.collection.is_none());
+        if header.as_ref().is_none_or(is_string) {
+            return Ok(header);
+        }
+        self.get_stored(space, key)
+    }
+
     /// Like [`View::get_stored`], but the payload may be incomplete.
     fn get_stored_header(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if space == Space::Plain {

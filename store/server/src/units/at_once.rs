@@ -103,15 +103,15 @@ fn record_traffic(home: &Bytes, result: &ReadResult, traffic: &Traffic) {
 }
 
 impl Source for Records<'_> {
-    fn value(&mut self, key: &Bytes, _: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         if !Space::Plain.contains(self.view.region, key) {
             return Err(Unavailable);
         }
-        let Some(stored) = self
-            .view
-            .get_stored(Space::Plain, key)
-            .map_err(|_| Unavailable)?
-        else {
+        let stored = match need {
+            ValuePart::Metadata => self.view.get_stored_metadata(Space::Plain, key),
+            ValuePart::Payload => self.view.get_stored(Space::Plain, key),
+        };
+        let Some(stored) = stored.map_err(|_| Unavailable)? else {
             return Ok(None);
         };
         let value = StoredValue::decode(&stored).map_err(|_| Unavailable)?;

@@ -277,7 +277,7 @@ impl RegionRecords<'_> {
 }
 
 impl Source for RegionRecords<'_> {
-    fn value(&mut self, key: &Bytes, _: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         if !Space::Plain.contains(self.view.region, key) {
             return Err(self.stop(Step::NeedsLocks));
         }
@@ -285,10 +285,15 @@ impl Source for RegionRecords<'_> {
         if self.check_bytes > CHECK_BYTES_MAX {
             return Err(self.stop(Step::Later));
         }
-        let stored = self
-            .view
-            .get_stored(Space::Plain, key)
-            .map_err(|it| self.fail(it))?;
+
+        // A check needs the whole value. A turn that only reads needs none for a string that is alive.
+        let omits_payload = need == ValuePart::Metadata && !self.may_write;
+        let stored = if omits_payload {
+            self.view.get_stored_metadata(Space::Plain, key)
+        } else {
+            self.view.get_stored(Space::Plain, key)
+        };
+        let stored = stored.map_err(|it| self.fail(it))?;
         let value_bytes = stored
             .as_ref()
             .filter(|_| self.may_write)
@@ -303,10 +308,12 @@ impl Source for RegionRecords<'_> {
         if let Some(expired) = value.take_if(|value| value.expired_at(self.now)) {
             self.valid_from = self.valid_from.max(expired.ends_at());
         }
-        self.checks.push(Check {
-            key: key.clone(),
-            digest: value.as_ref().map(StoredValue::digest),
-        });
+        if !omits_payload || value.as_ref().is_none_or(|it| it.collection.is_some()) {
+            self.checks.push(Check {
+                key: key.clone(),
+                digest: value.as_ref().map(StoredValue::digest),
+            });
+        }
         Ok(value)
     }
 
