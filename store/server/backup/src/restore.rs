@@ -188,6 +188,17 @@ impl Restore<'_> {
             .store(region.leader.store_id)?
             .restore_file(with_long_timeout(request))
             .await;
+
+        // A full disk needs the operator, so waiting for it would only hide the reason.
+        let refusal = answer
+            .iter()
+            .find_map(|it| it.get_ref().region_error.as_ref());
+        if let Some(full) = refusal.and_then(|it| it.disk_full.as_ref()) {
+            return Err(Error::Refused(format!(
+                "disk full: {}; free some space, and run the restore again",
+                full.reason
+            )));
+        }
         region.check_response::<RestoreFileRequest>(answer)
     }
 
