@@ -299,7 +299,7 @@ impl std::error::Error for BatchError {}
 
 /// The error of a range deletion over several regions.
 #[derive(Clone, Error)]
-#[error("only the keys below {removed_below:?} were removed: {error}")]
+#[error("only the keys below `{}` were removed: {error}", removed_below.escape_ascii())]
 pub struct RangeError {
     /// All keys from the start of the range up to this key, exclusive, were removed.
     pub removed_below: Bytes,
