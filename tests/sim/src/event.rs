@@ -102,6 +102,8 @@ pub(super) enum SimEvent {
     Script,
     /// The rot drill takes its next step.
     RotDrill,
+    /// The space drill checks whether its program has ended.
+    SpaceDrill,
     /// A client's timer expires.
     ClientTimer { client: usize, attempt: u64 },
     /// A client starts its next task.

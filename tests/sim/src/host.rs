@@ -13,6 +13,7 @@ mod outside;
 mod questions;
 mod recovery;
 mod shards;
+mod small_disk;
 mod snapshot;
 mod volume;
 mod work;
@@ -86,6 +87,7 @@ pub(super) struct Host<S: StateMachine> {
     /// Resolves the addresses and expected identities of other placement members. Without a
     /// resolver, every process is known.
     resolver: Option<Arc<MemberResolver>>,
+    small_disk: Option<small_disk::SmallDisk>,
 }
 
 /// The in-memory state of a process, which is lost when it stops.
@@ -252,6 +254,7 @@ impl<S: StateMachine> Host<S> {
             supports_from: None,
             versions: BTreeMap::new(),
             resolver: None,
+            small_disk: None,
         }
     }
 
@@ -374,6 +377,12 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn engine_failure(&self, error: &EngineError) -> Option<HostError> {
         let is_over = self.computer.env.is_stopped() || self.computer.sync_has_failed();
         let is_full = matches!(error, EngineError::Wal(WalError::Full { .. }));
+        if let Some(disk) = &self.small_disk
+            && !is_full
+            && is_resource_shortage(error)
+        {
+            disk.has_run_out.set(true);
+        }
         let passes = error.kind() == ErrorKind::Retry && (is_full || is_resource_shortage(error));
         (is_over || !passes).then(|| self.failure(error))
     }

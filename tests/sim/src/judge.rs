@@ -198,6 +198,7 @@ const MUST_HIT_RARELY: &[&str] = &[
     "rebuilt_with_a_survivor",
     "rebuilt_without_a_store",
     "rot_drill_passed",
+    "space_drill_passed",
     "damaged_table_abandoned",
     "drill_of_hung_disk",
     "drill_of_crawling_disk",

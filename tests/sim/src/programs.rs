@@ -1,6 +1,7 @@
 //! Rust programs that replace all other clients in some seeds. They run the shipped client on the bank's
-//! machine, and take `locks` or run serializable transactions on `tables`.
+//! machine, and take `locks`, run serializable transactions on `tables`, or cause a `full_disk`.
 
+mod full_disk;
 mod lock_host;
 mod locks;
 mod tables;
@@ -12,6 +13,7 @@ use crate::transactions::Net;
 /// The workload of a seed's programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Program {
+    FullDisk,
     Locks,
     Tables { is_serializable: bool },
 }
@@ -24,6 +26,7 @@ impl Program {
     /// A guarantee is violated.
     pub(super) async fn run(self, net: Arc<Net>, ends: [String; 2]) {
         match self {
+            Program::FullDisk => Box::pin(full_disk::run(net, ends)).await,
             Program::Locks => Box::pin(locks::run(net, ends)).await,
             Program::Tables { is_serializable } => tables::run(net, ends, is_serializable).await,
         }

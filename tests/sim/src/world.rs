@@ -21,6 +21,7 @@ mod script;
 mod search;
 mod size;
 mod space;
+mod space_drill;
 mod standby;
 mod topology;
 mod transactions;
@@ -280,6 +281,7 @@ impl World {
             SimEvent::NetworkDrill => self.step_network_drill()?,
             SimEvent::Rebuild => self.step_rebuild()?,
             SimEvent::Script => self.poll_script()?,
+            SimEvent::SpaceDrill => self.step_space_drill()?,
             SimEvent::RotDrill => self.step_rot_drill()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }

@@ -167,7 +167,9 @@ impl<S: StateMachine> Host<S> {
         {
             running.flush_wanted = true;
         }
-        self.flush_and_compact(context)?;
+        if !self.do_jobs_lag(context) {
+            self.flush_and_compact(context)?;
+        }
         let Some(running) = &mut self.running else {
             return Ok(());
         };
@@ -197,7 +199,7 @@ impl<S: StateMachine> Host<S> {
             }
             let Some(job) = running.engine.plan() else {
                 running.idle_since = Some(changes);
-                return Ok(());
+                return self.check_steps();
             };
             context.report.probe(match job.kind() {
                 tinykv_lsm::JobKind::Flush => "flush",

@@ -130,7 +130,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
             if restarted {
                 self.post(context, Event::StoreDead(message.from.store));
             }
-            if log_keeps_up || !message.carries_entries() {
+            if !message.carries_entries() || log_keeps_up && self.admit_entries(&message) {
                 self.post(context, Event::Message(message));
             }
         }
@@ -142,12 +142,14 @@ impl<S: StateMachine> AnyHost for Host<S> {
         send: SnapshotSend,
         data: &[(Bytes, Bytes)],
     ) -> Result<bool, HostError> {
-        let Some(running) = &mut self.running else {
+        let fits = self.has_room_for(data);
+        let Some(running) = self.running.as_mut().filter(|_| fits) else {
             return Ok(false);
         };
         let handle = SnapshotHandle(running.next_snapshot);
         running.next_snapshot += 1;
         if let Err(error) = self.keep_snapshot(handle, data) {
+            self.discard_snapshot(handle);
             return match self.engine_failure(&error) {
                 Some(failure) => Err(failure),
                 None => {

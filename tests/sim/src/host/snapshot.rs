@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tinykv_engine::EngineError;
-use tinykv_env::is_shortage;
+use tinykv_env::{Env, is_shortage};
 use tinykv_lsm::{Ingest, LsmError, OriginId, WriteBatch};
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
@@ -79,6 +79,16 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
+    /// Removes a snapshot's files from a small disk. Other disks have the room to keep them.
+    pub(super) fn discard_snapshot(&self, handle: SnapshotHandle) {
+        if self.small_disk.is_some() {
+            for table in DATA.into_iter().chain(["meta"]) {
+                // An empty table has no file.
+                let _ = self.computer.env.remove_file(&snapshot_path(handle, table));
+            }
+        }
+    }
+
     /// Installs a snapshot. Runs as a pool job, some time after the shard requested it.
     pub(super) fn install(
         &mut self,
@@ -111,6 +121,7 @@ impl<S: StateMachine> Host<S> {
             };
         }
         context.report.probe("snapshot_installed");
+        self.discard_snapshot(handle);
         let event = Event::SnapshotInstalled {
             group,
             peer: peer.id,

@@ -319,8 +319,9 @@ impl<S: StateMachine> Host<S> {
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
             Effect::FetchValues(fetch) => self.fetch_values(context, fetch),
             Effect::Prefetch(keys) => prefetch(running, &keys),
-            // The simulator never requests checksums, and keeps snapshot files.
-            Effect::Check(_) | Effect::Discard(_) => {}
+            // The simulator never requests checksums.
+            Effect::Check(_) => {}
+            Effect::Discard(handle) => self.discard_snapshot(handle),
             Effect::SendSnapshot(send) => self.send_snapshot(context, *send)?,
             Effect::Install(install) => self.schedule_job(context, Job::Install(Box::new(install))),
             Effect::Destroy(destroy) => {
@@ -464,8 +465,7 @@ impl<S: StateMachine> Host<S> {
         };
         context.report.probe("apply_parked_for_a_value");
         let snapshot = running.engine.lsm().snapshot();
-        let read = |key: &Bytes| snapshot.get(key).map(|value| (key.clone(), value));
-        let values: Result<Vec<_>, _> = fetch.keys.iter().map(read).collect();
+        let values = fetch.read(&snapshot);
         if let Err(LsmError::Io { source }) = &values
             && is_shortage(source)
         {

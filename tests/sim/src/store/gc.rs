@@ -35,6 +35,10 @@ impl CompactionFilter for GcState {
         drops
     }
 
+    fn header_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.expiry.header_bytes(key)
+    }
+
     fn deadline(&self, key: &[u8], value: &[u8]) -> Option<u64> {
         self.expiry.deadline(key, value)
     }

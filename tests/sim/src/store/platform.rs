@@ -88,6 +88,8 @@ pub(super) struct SimPlatform {
 pub(super) struct Condition {
     pub(super) unreachable: Vec<Unreachable>,
     pub(super) connected: BTreeSet<StoreId>,
+    /// The state of the reserve, if the disk has one.
+    pub(super) disk: Option<DiskState>,
     pub(super) is_out_of_space: bool,
     pub(super) shortage_lasts: bool,
     pub(super) stalled_for: Option<Duration>,
@@ -358,7 +360,7 @@ impl LocalNode for SimPlatform {
     }
 
     fn disk_is_low(&self) -> bool {
-        let is_low = self.is_out_of_space();
+        let is_low = self.condition(|it| it.disk.map_or(it.is_out_of_space, |it| it.is_low));
         if is_low && self.writes.current().is_some() {
             self.syscalls
                 .push(Syscall::Probe("write_came_to_a_full_disk"));
@@ -367,10 +369,10 @@ impl LocalNode for SimPlatform {
     }
 
     fn disk(&self) -> DiskState {
-        DiskState {
+        self.condition(|it| it.disk).unwrap_or(DiskState {
             reserve_bytes: DISK_RESERVE_BYTES,
             ..DiskState::default()
-        }
+        })
     }
 
     fn is_shortage_lasting(&self) -> bool {

@@ -203,6 +203,7 @@ impl RunningStore {
         self.platform.set_condition(Condition {
             unreachable,
             connected: self.connected.clone(),
+            disk: host.disk_state(),
             is_out_of_space: shortage.is_short(),
             shortage_lasts: shortage.is_lasting(host.local_time(context)),
             stalled_for: stalled_since.map(|since| host.local_time(context).saturating_sub(since)),

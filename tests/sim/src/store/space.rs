@@ -27,7 +27,10 @@ impl<S: StateMachine> Host<S> {
         let Ok(available) = self.computer.env.available_space(Path::new("")) else {
             return;
         };
-        let is_roomy = available >= RESERVE_BYTES;
+        self.check_reserve(now);
+        let is_roomy = self
+            .disk_state()
+            .map_or(available >= RESERVE_BYTES, |it| !it.is_low);
         let has_space = is_roomy && !self.is_out_of_space();
         let Some(leader_priority) = shortage.update(has_space, now) else {
             return;

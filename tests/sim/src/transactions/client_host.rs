@@ -29,6 +29,7 @@ const DEATH_ONE_IN: u64 = 40;
 pub(crate) struct ClientHost {
     net: Arc<Net>,
     history: Arc<History>,
+    key_view: KeyView,
     death_one_in: u64,
     is_dead: AtomicBool,
     died: Notify,
@@ -41,10 +42,19 @@ impl ClientHost {
         ClientHost {
             net,
             history,
+            key_view: KeyView::Encoded,
             death_one_in: DEATH_ONE_IN,
             is_dead: AtomicBool::new(false),
             died: Notify::new(),
             for_update: AtomicU64::new(0),
+        }
+    }
+
+    /// Makes this the host of a raw client.
+    pub(crate) fn with_raw_keys(self) -> ClientHost {
+        ClientHost {
+            key_view: KeyView::Raw,
+            ..self
         }
     }
 
@@ -177,6 +187,13 @@ impl ClientHost {
             RegionCall::TxnHeartBeat(it) => {
                 RegionAnswer::TxnHeartBeat(self.attempt(target, it).await?)
             }
+            RegionCall::RawBatchPut(it) => {
+                RegionAnswer::RawBatchPut(self.attempt(target, it).await?)
+            }
+            RegionCall::RawDelete(it) => RegionAnswer::RawDelete(self.attempt(target, it).await?),
+            RegionCall::RawDeleteRange(it) => {
+                RegionAnswer::RawDeleteRange(self.attempt(target, it).await?)
+            }
             other => panic!("the workload does not cause this request: {other:?}"),
         })
     }
@@ -208,7 +225,7 @@ impl Host for ClientHost {
     }
 
     fn locate<'a>(&'a self, point: &'a Point) -> BoxFuture<'a, Result<Route, LookupFailure>> {
-        Box::pin(async move { self.net.locate(KeyView::Encoded, &key_of(point)).await })
+        Box::pin(async move { self.net.locate(self.key_view, &key_of(point)).await })
     }
 
     fn send<'a>(

@@ -218,6 +218,10 @@ impl World {
                 .context
                 .schedule
                 .after(Duration::ZERO, SimEvent::RotDrill),
+            None if self.has_small_disks() => self
+                .context
+                .schedule
+                .after(Duration::ZERO, SimEvent::SpaceDrill),
             None => self.next_fault(),
         }
         if !self.script.is_empty() {

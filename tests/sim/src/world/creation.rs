@@ -30,6 +30,7 @@ use super::rebuild::{self, RebuildPhase};
 use super::rot_drill::RotDrill;
 use super::script::Script;
 use super::size::Size;
+use super::space_drill;
 use super::{BOOTSTRAP_TIMEOUT, World};
 use crate::capacities::Capacities;
 
@@ -41,6 +42,7 @@ impl World {
         let network_drill = NetworkDrill::of(seed, setup);
         let rot_drill = RotDrill::of(seed, setup);
         let is_drill = drill.is_some() || rot_drill.is_some() || network_drill.is_some();
+        let is_drill = is_drill || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
             Drill::without_other_faults(setup)
         } else {
@@ -54,6 +56,7 @@ impl World {
             (size.stores, weather) = (3, Conditions::HEALTHY);
         }
         size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
+        size = space_drill::resize(seed, setup.profile, size);
         let focus = Focus::of(seed, setup.profile);
         if let Some(focus) = focus {
             (size, weather) = (focus.resize(size), Conditions::HEALTHY);
@@ -66,8 +69,7 @@ impl World {
             size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
-        let count = size.stores;
-        let stores: Vec<Store> = (0..count)
+        let stores: Vec<Store> = (0..size.stores)
             .map(|index| store_host(index, &size, focus, setup, &mut random))
             .map(|host| match (&network_drill, plot) {
                 // A store whose log is often full reports that it has no space.
@@ -95,9 +97,9 @@ impl World {
         }
         let plan = fault_plan(focus, plot, random.fork());
         let steps = plot.map(|it| it.steps(&size, &mut random));
-        let world = World {
+        World {
             context: Context::new(Network::new(Conditions::HEALTHY), random, keep_trace),
-            ids: Ids::after(FIRST_STORE + count as u64),
+            ids: Ids::after(FIRST_STORE + stores.len() as u64),
             bootstrap: BootstrapState::new(weather),
             setup: setup.clone(),
             size,
@@ -126,15 +128,15 @@ impl World {
             last_writes: 0,
             safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
-        };
-        world
-            .with_units(seed, focus)
-            .with_limits(seed, plot)
-            .with_program(seed)
-            .with_feeds(seed)
-            .with_archive(seed)
-            .with_replica_reads(seed)
-            .with_rot(rot_drill)
+        }
+        .with_units(seed, focus)
+        .with_limits(seed, plot)
+        .with_program(seed)
+        .with_feeds(seed)
+        .with_archive(seed)
+        .with_replica_reads(seed)
+        .with_rot(rot_drill)
+        .with_small_disks(seed)
     }
 
     /// Limits the stores' memory or disks if the seed does.

@@ -7,6 +7,7 @@
 use super::super::programs::Program;
 use super::super::setup::Profile;
 use super::size::Size;
+use super::space_drill;
 
 /// A focus gets one or two seeds in this many.
 const SEEDS_PER_FOCUS: u64 = 50;
@@ -56,6 +57,7 @@ pub(super) fn has_only_feeds(seed: u64, profile: Profile) -> bool {
 pub(super) fn program(seed: u64, profile: Profile) -> Option<Program> {
     match seed % SEEDS_PER_FOCUS {
         _ if !profile.expects_full_coverage() => None,
+        _ if space_drill::is_drill(seed, profile) => Some(Program::FullDisk),
         32 => Some(Program::Locks),
         42 => Some(Program::Tables {
             is_serializable: seed / SEEDS_PER_FOCUS % 4 != 3,
