@@ -1,8 +1,10 @@
 //! Garbage leaves the disk, sizes are true, and placement looks after space and processor time.
 
 mod garbage;
+mod large_values;
 mod placement;
 mod transfers;
+mod way_out;
 
 use bytes::Bytes;
 use tinykv_client::RawClient;
@@ -10,7 +12,7 @@ use tinykv_cluster::{Cluster, Node, Tmpfs, load, pause_between_polls, scenario, 
 use tinykv_env::Prng;
 use tokio::time::Instant;
 
-use crate::{TIME_LIMIT, binary, within_limit};
+use crate::{TIME_LIMIT, binary, metric, within_limit};
 
 const MIB: u64 = 1 << 20;
 
@@ -34,13 +36,27 @@ fn on_disks(stores: usize, test: &str) -> Option<(Cluster, Vec<Tmpfs>)> {
 
 /// Returns this many MiB of random values that a transaction still stores inline.
 fn pairs(prefix: &str, mib: u64) -> Vec<(Bytes, Bytes)> {
+    pairs_of(4_096, prefix, mib)
+}
+
+/// Returns this many MiB of random values of one size, ordered by key.
+fn pairs_of(value_bytes: u64, prefix: &str, mib: u64) -> Vec<(Bytes, Bytes)> {
     let mut random = Prng::new(mib);
     let pair = |number| {
-        let mut value = vec![0; 4_096];
+        let mut value = vec![0; value_bytes as usize];
         random.fill(&mut value);
         (format!("{prefix}{number:06}").into(), value.into())
     };
-    (0..mib * 256).map(pair).collect()
+    (0..mib * MIB / value_bytes).map(pair).collect()
+}
+
+/// Returns the size of the first store's tables, with their large values.
+fn table_mib(cluster: &Cluster) -> u64 {
+    metric(cluster, 0, "tinykv_engine_level_bytes") / MIB
+}
+
+fn takes_writes(cluster: &Cluster) -> bool {
+    cluster.ctl(&["put", "probe", "1"]).status.success()
 }
 
 fn with_client<E: ToString>(cluster: &Cluster, work: impl AsyncFnOnce(RawClient) -> Result<(), E>) {

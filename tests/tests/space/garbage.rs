@@ -7,18 +7,13 @@ use tinykv_client::{ClientBuilder, TransactionClient};
 use tinykv_cluster::{Cluster, abandon, http, scenario};
 use tinykv_proto::kvrpcpb;
 
-use super::{MIB, on_disks, output, pairs, planned, store_field, wait_until, with_client};
+use super::{
+    MIB, on_disks, output, pairs, planned, store_field, table_mib, takes_writes, wait_until,
+    with_client,
+};
 use crate::{TIME_LIMIT, metric, within_limit};
 
-fn table_mib(cluster: &Cluster) -> u64 {
-    metric(cluster, 0, "tinykv_engine_level_bytes") / MIB
-}
-
-fn takes_writes(cluster: &Cluster) -> bool {
-    cluster.ctl(&["put", "probe", "1"]).status.success()
-}
-
-async fn connect(cluster: &Cluster) -> TransactionClient {
+pub(super) async fn connect(cluster: &Cluster) -> TransactionClient {
     ClientBuilder::new(&cluster.placements()[0])
         .deadline(TIME_LIMIT)
         .connect_transactional()
@@ -27,7 +22,7 @@ async fn connect(cluster: &Cluster) -> TransactionClient {
 }
 
 /// Writes the pairs in transactions. An empty value deletes its key.
-fn transact(cluster: &Cluster, pairs: &[(Bytes, Bytes)]) {
+pub(super) fn transact(cluster: &Cluster, pairs: &[(Bytes, Bytes)]) {
     within_limit(async {
         let client = connect(cluster).await;
         for chunk in pairs.chunks(200) {
