@@ -18,6 +18,8 @@ pub(super) const KEPT_DAYS: usize = 3;
 /// The bytes that each kind of key gets in a day.
 const KIND_BYTES: usize = 4 << 20;
 const VALUE_BYTES: usize = 2 << 10;
+/// The suffixes of the kinds of raw keys, with values in tables and in value files.
+const RAW: [(&str, usize); 2] = [("", VALUE_BYTES), ("-large", 64 << 10)];
 /// The kinds of transactional keys, with inline and with separate values.
 const VERSIONED: [(&str, usize); 2] = [("inline", VALUE_BYTES), ("long", 16 << 10)];
 /// Number of values in one transaction or collection.
@@ -51,12 +53,15 @@ impl Workload {
             .raw
             .watch(Watch::prefix(prefix("log", day)).with_values())
             .await?;
-        for kind in ["log", "item"] {
-            self.raw.batch_put(pairs(kind, day, VALUE_BYTES)).await?;
+        for (suffix, bytes) in RAW {
+            let pairs = |kind| pairs(&format!("{kind}{suffix}"), day, bytes);
+            for kind in ["log", "item"] {
+                self.raw.batch_put(pairs(kind)).await?;
+            }
+            self.raw
+                .batch_put_with_ttl(pairs("session"), self.lifetime)
+                .await?;
         }
-        self.raw
-            .batch_put_with_ttl(pairs("session", day, VALUE_BYTES), self.lifetime)
-            .await?;
         let across_regions = WriteBatch::new()
             .put("a-day", day.to_string())
             .put("z-day", day.to_string());
@@ -95,17 +100,14 @@ impl Workload {
     }
 
     pub(super) async fn delete(&mut self, day: usize) -> Outcome<()> {
-        self.raw
-            .delete_range(prefix("log", day), prefix("log", day + 1))
-            .await?;
-        self.raw
-            .batch_delete(
-                pairs("item", day, VALUE_BYTES)
-                    .into_iter()
-                    .map(|(key, _)| key)
-                    .collect(),
-            )
-            .await?;
+        for (suffix, bytes) in RAW {
+            let [log, item] = ["log", "item"].map(|kind| format!("{kind}{suffix}"));
+            self.raw
+                .delete_range(prefix(&log, day), prefix(&log, day + 1))
+                .await?;
+            let items = pairs(&item, day, bytes).into_iter().map(|(key, _)| key);
+            self.raw.batch_delete(items.collect()).await?;
+        }
         for (kind, bytes) in VERSIONED {
             let mut pairs = pairs(kind, day, bytes);
             pairs.iter_mut().for_each(|(_, value)| value.clear());
