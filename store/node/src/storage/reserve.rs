@@ -5,7 +5,7 @@
 //!
 //! - the engine's largest [step](tinykv_lsm::Lsm::step_bytes);
 //! - one memtable, which may fill between two checks;
-//! - what the log may still grow by, once it has been told that the disk is short.
+//! - the space by which the log may still grow on a short disk.
 //!
 //! It is compared with the space that will remain after all memtables are flushed. Up to one step of it
 //! may be lent to running compactions and to a log that is about to shrink.

@@ -12,7 +12,7 @@
 //! busy with earlier ones (L12).
 //!
 //! The commit of a transaction copies each key's inline value into its history, and only a later rewrite
-//! frees the original. A commit cannot be refused for good, so its prewrite is refused unless the copies
+//! frees the original. A store must accept every commit eventually, so it rejects the prewrite unless the copies
 //! fit. Near the reserve, large commits run one at a time.
 
 use std::sync::Arc;
@@ -293,13 +293,13 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_retryable_until_the_shortage_lasts() {
-        let told = |lasts| {
+        let error_fields = |lasts| {
             let error = no_space(StoreId(1), lasts);
-            let told = error_to_proto(&error, KeyView::Raw);
-            (told.server_is_busy.is_some(), told.disk_full.is_some())
+            let fields = error_to_proto(&error, KeyView::Raw);
+            (fields.server_is_busy.is_some(), fields.disk_full.is_some())
         };
         let (retried, failed) = ((true, false), (false, true));
-        assert_eq!(told(false), retried);
-        assert_eq!(told(true), failed);
+        assert_eq!(error_fields(false), retried);
+        assert_eq!(error_fields(true), failed);
     }
 }
