@@ -129,6 +129,29 @@ fn a_transaction_that_does_not_fit_is_refused_and_smaller_ones_free_the_disk() {
 }
 
 #[test]
+fn a_restore_stops_at_a_full_disk_and_ends_when_it_is_repeated() {
+    let Some((cluster, disks)) = on_disks(1, "a restore on a full disk") else {
+        return;
+    };
+    let backups = tempfile::tempdir().expect("a directory");
+    let target = backups.path().display();
+    with_client(&cluster, async |it| it.batch_put(pairs("k/", 2)).await);
+    cluster.json(&format!("backup create {target} --wait"));
+    cluster.json("del --prefix k/ --yes");
+    wait_until(&cluster, || {
+        disks[0].leave_free(30 * MIB);
+        output(&cluster, "status").contains("has no space")
+    });
+
+    let restore = format!("restore {target} --prefix k/");
+    cluster.assert_refused(&restore, "disk full");
+    disks[0].leave_free(500 * MIB);
+    wait_until(&cluster, || takes_writes(&cluster));
+    cluster.json(&restore);
+    assert!(cluster.ctl_ok(&["count", "--prefix", "k/"]).contains("512"));
+}
+
+#[test]
 fn replicas_move_to_a_new_store_when_all_others_are_full() {
     let mut cluster = planned(4);
     let disks = (0..3).map(|it| Tmpfs::create(cluster.data_dir(Node::Store(it)), 1_024 * MIB));
@@ -171,6 +194,23 @@ fn a_leader_with_room_refuses_writes_that_its_full_followers_cannot_take() {
     cluster.json("del k/000001");
     disks[1].leave_free(1_000 * MIB);
     wait_until(&cluster, || takes_writes(&cluster));
+}
+
+#[test]
+fn a_full_follower_that_has_fallen_behind_recovers_when_ranges_are_deleted() {
+    let Some((cluster, disks)) = on_disks(3, "a full follower") else {
+        return;
+    };
+    disks[2].leave_free(200 * MIB);
+    with_client(&cluster, async |it| {
+        it.batch_put(scattered(4_000, 0, 300)).await
+    });
+    wait_until(&cluster, || output(&cluster, "status").contains("has no "));
+    cluster.json("del --prefix k/ --yes");
+    wait_until(&cluster, || {
+        store_field(&cluster, 2, "live_bytes") < 10 * MIB
+            && cluster.ctl(&["status"]).status.success()
+    });
 }
 
 #[test]

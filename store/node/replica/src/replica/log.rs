@@ -1,6 +1,7 @@
 //! Log retention: decides how far a peer may compact its log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, LogIndex, PeerId, PeerStatus};
@@ -18,6 +19,12 @@ const CATCH_UP_FACTOR: u64 = 12;
 /// A region's size raises the allowed lag to at most this many times
 /// [`ShardConfig::log_bytes_silent_max`].
 const REGION_FACTOR_MAX: u64 = 32;
+
+/// A peer that responds, but takes no entries for this long, is *stalled*. Its disk is probably full.
+const STALL_TIME: Duration = Duration::from_secs(5);
+
+/// The size up to which a region's snapshot is cheap, however few entries it replaces.
+const SMALL_REGION_BYTES: u64 = 512 << 10;
 
 /// The bounds and approximate size of the local log.
 #[derive(Debug)]
@@ -44,6 +51,8 @@ pub(super) struct LogExtent {
     /// The region's largest size while entries were retained. A peer that skips a split needs a
     /// snapshot of each part.
     peak_region_bytes: u64,
+    /// On a leader that retains entries, the slowest peer's index and the time since which it stands.
+    slowest: Option<(LogIndex, Duration)>,
 }
 
 impl LogExtent {
@@ -59,6 +68,7 @@ impl LogExtent {
             led_from: truncated.index,
             retained_after: None,
             peak_region_bytes: 0,
+            slowest: None,
         }
     }
 
@@ -107,13 +117,27 @@ impl LogExtent {
         (upto > self.truncated.index).then_some(upto)
     }
 
+    /// Records the slowest peer's index. Returns `true` once for each [`STALL_TIME`] in which it has not
+    /// advanced.
+    pub(super) fn detect_stall(&mut self, index: LogIndex, now: Duration) -> bool {
+        let standing = self.slowest.filter(|(before, _)| *before == index);
+        let since = standing.map_or(now, |(_, since)| since);
+        let is_stalled = now >= since + STALL_TIME;
+        self.slowest = Some((index, if is_stalled { now } else { since }));
+        is_stalled
+    }
+
     /// Returns a leader's compaction limit: the last index that all peers have, ignoring peers that
     /// lag too far. The allowed lag is smaller for unresponsive peers, and far larger for peers
     /// catching up after a snapshot. It is at least the region's size, up to which entries cost less
     /// than a snapshot.
+    ///
+    /// A peer that is stalled at `stalled_at` is also ignored if its snapshot would be small. The
+    /// deletes that shrank the region can reach a full disk in no other way (L12).
     pub(super) fn leader_floor(
         &mut self,
         peers: &BTreeMap<PeerId, PeerStatus>,
+        stalled_at: Option<LogIndex>,
         config: &ShardConfig,
         region_bytes: &dyn Fn() -> u64,
     ) -> LogIndex {
@@ -125,6 +149,10 @@ impl LogExtent {
             let snapshot = self.catching_up.remove(id);
             let has = peer.matched.max(snapshot.unwrap_or(self.led_from));
             let lacks = self.bytes_after(has);
+            let is_stalled = peer.active && snapshot.is_none() && stalled_at >= Some(has);
+            if is_stalled && region_bytes() <= lacks.max(SMALL_REGION_BYTES) {
+                continue;
+            }
             let patience = match snapshot {
                 Some(_) => config.log_bytes_max * CATCH_UP_FACTOR,
                 None if peer.active => config.log_bytes_max,

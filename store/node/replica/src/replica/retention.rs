@@ -36,17 +36,24 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_flushed(&mut self, flushed: LogIndex, run: &mut Run<'_, S::Reply>) {
         self.log.flushed = self.log.flushed.max(flushed);
         self.destroy_absorbed(run);
-        self.compact_log(run);
+        self.compact_log(None, run);
     }
 
-    /// Releases the entries that were retained for other peers, once none of them lacks any.
+    /// Releases the entries that were retained for other peers, once none of them lacks any, or a stalled
+    /// one is better served by a snapshot.
     pub(super) fn maybe_release_log(&mut self, run: &mut Run<'_, S::Reply>) {
-        if self.log.retained_after.is_some() && self.keep_after() >= self.log.flushed {
-            self.compact_log(run);
+        if self.log.retained_after.is_none() {
+            return;
+        }
+        let slowest = self.keep_after();
+        if slowest >= self.log.flushed {
+            self.compact_log(None, run);
+        } else if self.is_leader() && self.log.detect_stall(slowest, run.now) {
+            self.compact_log(Some(slowest), run);
         }
     }
 
-    fn compact_log(&mut self, run: &mut Run<'_, S::Reply>) {
+    fn compact_log(&mut self, stalled_at: Option<LogIndex>, run: &mut Run<'_, S::Reply>) {
         if !self.lifecycle.may_serve() || self.state.is_none() {
             return;
         }
@@ -59,7 +66,8 @@ impl<S: StateMachine> Replica<S> {
                     .sum()
             };
             self.log.leader_keeps_after = self.keep_after();
-            self.log.leader_floor(&peers, run.config, &region_bytes)
+            self.log
+                .leader_floor(&peers, stalled_at, run.config, &region_bytes)
         } else {
             self.log.catching_up.clear();
             self.log.leader_keeps_after

@@ -10,6 +10,7 @@ struct Leader {
     log: LogExtent,
     last: u64,
     region_bytes: u64,
+    stalled_at: Option<LogIndex>,
 }
 
 impl Leader {
@@ -25,6 +26,7 @@ impl Leader {
             log,
             last: 10,
             region_bytes: 0,
+            stalled_at: None,
         }
     }
 
@@ -49,7 +51,7 @@ impl Leader {
             self.log.flushed = last;
             let floor = self
                 .log
-                .leader_floor(&peers, &config, &|| self.region_bytes);
+                .leader_floor(&peers, self.stalled_at, &config, &|| self.region_bytes);
             if let Some(index) = self.log.compaction_index(last, floor) {
                 self.log.on_cut(
                     EntryId {
@@ -122,4 +124,28 @@ fn a_split_does_not_lower_the_allowed_lag() {
     leader.write(100, 0);
     leader.region_bytes /= 2;
     assert_eq!(leader.write(100, 0), 10);
+}
+
+#[test]
+fn a_stalled_peer_gets_a_snapshot_once_that_is_smaller_than_its_lag() {
+    let mut leader = Leader::sending();
+    leader.log.catching_up.clear();
+    leader.region_bytes = 50 << 20;
+    leader.stalled_at = Some(LogIndex(10));
+    assert_eq!(leader.write(20, 10), 10);
+    leader.region_bytes = 5 << 20;
+    assert_eq!(leader.write(1, 11), 11, "the peer has advanced");
+    leader.stalled_at = Some(LogIndex(11));
+    assert_eq!(leader.write(1, 11), 32);
+}
+
+#[test]
+fn a_stall_is_reported_once_for_each_period_without_progress() {
+    let mut log = Leader::sending().log;
+    let mut detect = |index, periods| log.detect_stall(LogIndex(index), STALL_TIME * periods);
+    assert!(!detect(10, 1));
+    assert!(!detect(11, 2));
+    assert!(detect(11, 3));
+    assert!(!detect(11, 3));
+    assert!(detect(11, 4));
 }
