@@ -202,10 +202,10 @@ async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp
     }
 }
 
-/// Returns whether a region has transactional keys or rollback records.
+/// Returns whether a region has transactional keys, rollback records or obsolete long values.
 fn has_versions(lsm: &Lsm, region: &Region) -> Result<bool, LsmError> {
     let snapshot = lsm.snapshot();
-    for kind in [Kind::Newest, Kind::Past] {
+    for kind in [Kind::Newest, Kind::Past, Kind::Gone] {
         if let Some(range) = engine::region_range(kind, &space::bounds(region))
             && snapshot.iter(&range.start, &range.end)?.next()?
         {
@@ -232,4 +232,25 @@ fn replaced_bodies(
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_env::OsEnv;
+    use tinykv_lsm::{LsmOptions, WriteBatch};
+
+    use super::*;
+
+    /// Compactions drop versions without regard to the long values that await their removal.
+    #[test]
+    fn a_region_with_only_obsolete_long_values_is_collected() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("a tree");
+        let region = Region::default();
+        assert!(!has_versions(&lsm, &region).expect("read"));
+
+        let key = [&Kind::Gone.range().start[..], b"key"].concat();
+        lsm.write(WriteBatch::new().put(key, "")).expect("written");
+        assert!(has_versions(&lsm, &region).expect("read"));
+    }
 }
