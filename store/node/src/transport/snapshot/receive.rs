@@ -7,7 +7,7 @@ use tinykv_proto::peer::{Frame, SnapshotRequest};
 use tinykv_raft::{GroupId, MessageBody};
 use tinykv_replica::{KeyRange, PeerBody, ReceivedSnapshot, Region, SnapshotHandle, StoreId};
 use tokio::sync::Semaphore;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::chunk::Totals;
 use super::files::{SnapshotFiles, SnapshotWriter};
@@ -112,6 +112,8 @@ impl SnapshotReceiver {
                 });
                 Ok(())
             }
+            // The sender reports a lack of space, and tries again at once.
+            Err(status) if status.code() == Code::ResourceExhausted => Err(status),
             Err(status) => {
                 tracing::warn!(
                     group = %header.message.group,

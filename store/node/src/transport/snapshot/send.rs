@@ -32,6 +32,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// Minimum delay before a failed snapshot is resent to the same peer. It is needed because a
 /// receiver without space rejects snapshots immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
+/// Minimum time between two warnings about failed snapshots.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// A transfer is aborted if it sends less than `PROGRESS_BYTES_MIN` in this time. At the lowest
 /// `move_kib_per_s`, a receiver with four snapshots needs 64 s to empty one's flow-control window.
 const STALL_TIMEOUT: Duration = Duration::from_secs(80);
@@ -48,6 +50,8 @@ struct Inner {
     shared: Arc<Shared>,
     pool: Pool,
     slots: Semaphore,
+    /// The time from which the next failure is logged as a warning.
+    next_warning: parking_lot::Mutex<Duration>,
 }
 
 impl SnapshotSender {
@@ -57,6 +61,7 @@ impl SnapshotSender {
                 shared: Arc::clone(&transport.shared),
                 pool,
                 slots: Semaphore::new(CONCURRENT_SENDS_MAX),
+                next_warning: parking_lot::Mutex::default(),
             }),
         }
     }
@@ -81,7 +86,11 @@ impl SnapshotSender {
                     tracing::info!(%group, %to, pairs = totals.pairs, bytes = totals.bytes, "sent a snapshot");
                 }
                 Err(error) => {
-                    tracing::warn!(%group, %to, error, "a snapshot was not delivered");
+                    if inner.may_warn() {
+                        tracing::warn!(%group, %to, error, "a snapshot was not delivered");
+                    } else {
+                        tracing::debug!(%group, %to, error, "a snapshot was not delivered");
+                    }
                     tokio::select! {
                         () = tokio::time::sleep(FAILURE_PAUSE) => {}
                         () = inner.shared.stop.cancelled() => {}
@@ -95,6 +104,16 @@ impl SnapshotSender {
 }
 
 impl Inner {
+    fn may_warn(&self) -> bool {
+        let now = self.shared.env.now();
+        let mut next = self.next_warning.lock();
+        let is_due = now >= *next;
+        if is_due {
+            *next = now + WARNING_INTERVAL;
+        }
+        is_due
+    }
+
     async fn stream(&self, send: SnapshotSend, view: Snapshot) -> Result<Totals, String> {
         let slot = self.slots.acquire().await;
         let _slot = slot.map_err(|_| "the process is stopping")?;
