@@ -38,9 +38,6 @@ pub(crate) struct Version {
     /// The bytes of the last level that level 0 rewrites if it goes straight there, or `None` if it
     /// should not. Set by [`crate::compaction::prepare`].
     pub(crate) append_cost: OnceLock<Option<u64>>,
-    /// The positions of the runs of small tables in the last level. Set by
-    /// [`crate::compaction::prepare`].
-    pub(crate) small_runs: OnceLock<Vec<Range<usize>>>,
 }
 
 impl Version {
@@ -71,6 +68,12 @@ impl Version {
                 .map(|it| (it.meta().number, it)),
         );
         values.into_values().chain(tables())
+    }
+
+    /// Returns the positions of the runs of small tables in the last level.
+    pub(crate) fn small_runs(&self) -> &[Range<usize>] {
+        let runs = self.levels.last().and_then(|it| it.small_runs.get());
+        runs.map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn summaries(&self) -> &[Level] {

@@ -24,9 +24,10 @@ pub(crate) fn prepare(version: &Version, options: &LsmOptions) {
         let is_enough = frees_enough(version, file, options).unwrap_or(true);
         file.frees_enough.get_or_init(|| is_enough);
     }
-    version
-        .small_runs
-        .get_or_init(|| small_runs(version, options));
+    if let Some(last) = version.summaries().last() {
+        last.small_runs
+            .get_or_init(|| small_runs(&last.files, options));
+    }
     let cost = append_cost(version, options);
     version.append_cost.get_or_init(|| cost);
 }

@@ -20,9 +20,8 @@ const RUN_TABLES_MIN: usize = 4;
 ///
 /// A merge cuts no table below the size from which it is left out here, except at its end and where the
 /// first byte of the keys changes. A run has one first byte, so each merge leaves fewer small tables.
-pub(super) fn small_runs(version: &Version, options: &LsmOptions) -> Vec<Range<usize>> {
+pub(super) fn small_runs(files: &[Arc<TableFile>], options: &LsmOptions) -> Vec<Range<usize>> {
     let small_bytes = options.table_bytes_max / BOUNDARY_DIVISOR;
-    let files = version.level(version.level_count() - 1);
     let mut runs = Vec::new();
     let mut start = 0;
     while let Some(first) = files.get(start) {
@@ -51,7 +50,7 @@ pub(crate) fn pick_neighbours(
 ) -> Option<CompactionTask> {
     let last = version.level_count() - 1;
     let is_due = |file: &Arc<TableFile>| file.samples.is_old() && is_available(file, busy);
-    let runs = version.small_runs.get().filter(|_| busy.is_empty())?;
+    let runs = busy.is_empty().then(|| version.small_runs())?;
     let mut runs = runs.iter().map(|it| &version.level(last)[it.clone()]);
     let files = runs.find(|files| files.iter().all(is_due))?;
     let task = CompactionTask {

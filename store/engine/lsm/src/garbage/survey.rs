@@ -131,12 +131,7 @@ impl Survey {
             pass.version.as_ptr() == Arc::as_ptr(&tree.version) && pass.sequence == sequence;
         // An overdue round waits for a thread that plans compactions, and other threads must not spin.
         let wait = pass.next_round_at.saturating_sub(now).max(INTERVAL);
-        let has_small_runs = tree
-            .version
-            .small_runs
-            .get()
-            .is_some_and(|it| !it.is_empty());
-        let awaits_age = pass.awaits_age || has_small_runs;
+        let awaits_age = pass.awaits_age || !tree.version.small_runs().is_empty();
         (!is_current || !pass.remaining.is_empty() || awaits_age).then_some(wait)
     }
 

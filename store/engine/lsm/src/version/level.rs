@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::TableFile;
 use crate::codec::Malformed;
@@ -18,6 +18,9 @@ pub(crate) struct Level {
     pub(crate) entries: u64,
     /// The lowest file number.
     pub(crate) oldest: Option<u64>,
+    /// The positions of the runs of small tables. [`crate::compaction::prepare`] sets them in the last
+    /// level.
+    pub(crate) small_runs: Arc<OnceLock<Vec<Range<usize>>>>,
 }
 
 impl Level {
@@ -38,6 +41,7 @@ impl Level {
             bytes: files.iter().map(|it| it.weight()).sum(),
             entries: metas().map(|it| it.entries).sum(),
             oldest: metas().map(|it| it.number).min(),
+            small_runs: Arc::default(),
             files: files.into(),
         })
     }
