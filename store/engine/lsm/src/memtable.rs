@@ -76,6 +76,8 @@ pub(crate) struct DeleteTimer {
     /// The time of the first delete, or of the first one since a flush was last found not to be
     /// worthwhile.
     pub(crate) since: Duration,
+    /// The time after `since` at which a flush is considered.
+    pub(crate) delay: Duration,
     /// Whether the deletes were found not to be worth a flush.
     pub(crate) is_flush_declined: bool,
 }

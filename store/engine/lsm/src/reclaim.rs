@@ -25,11 +25,13 @@ use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{Version, table_path};
-use crate::{LsmError, LsmOptions, garbage, space};
+use crate::{Lsm, LsmError, LsmOptions, garbage, space};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
 /// flush.
 const DELETE_FLUSH_DELAY: Duration = Duration::from_secs(10);
+/// The same delay while the caller waits for the space.
+const HASTENED_FLUSH_DELAY: Duration = Duration::from_millis(500);
 /// Deletes justify a flush if they free more than `1 / MEMTABLE_DIVISOR` of a memtable's size.
 const MEMTABLE_DIVISOR: u64 = 16;
 /// In a small tree, deletes justify a flush if they free more than `1 / TREE_DIVISOR` of the size
@@ -106,9 +108,28 @@ pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
     {
         active.set_delete_timer(DeleteTimer {
             since: inner.context.env.now(),
+            delay: DELETE_FLUSH_DELAY,
             is_flush_declined: false,
         });
         inner.context.changes.note();
+    }
+}
+
+impl Lsm {
+    /// Shortens the delay after which the deletes written so far are flushed. A caller whose disk is
+    /// full calls this repeatedly.
+    pub fn hasten_deletes(&self) {
+        let active = &self.inner.state().active;
+        if let Some(timer) = active.delete_timer()
+            && !timer.is_flush_declined
+            && timer.delay > HASTENED_FLUSH_DELAY
+        {
+            active.set_delete_timer(DeleteTimer {
+                delay: HASTENED_FLUSH_DELAY,
+                ..timer
+            });
+            self.inner.context.changes.note();
+        }
     }
 }
 
@@ -120,7 +141,7 @@ pub(crate) fn time_until_delete_flush(inner: &Inner) -> Option<Duration> {
         .active
         .delete_timer()
         .filter(|rest| !rest.is_flush_declined)?;
-    Some((rest.since + DELETE_FLUSH_DELAY).saturating_sub(inner.context.env.now()))
+    Some((rest.since + rest.delay).saturating_sub(inner.context.env.now()))
 }
 
 /// Returns the number of whole portions in the active memtable, or 0 if the disk has room for a step.
@@ -157,6 +178,7 @@ pub(crate) fn rotate_if_due(inner: &Inner) {
     // Stop the timer before the estimate, so that concurrent deletes start a new one.
     state.active.set_delete_timer(DeleteTimer {
         since: inner.context.env.now(),
+        delay: DELETE_FLUSH_DELAY,
         is_flush_declined: true,
     });
     if is_worth_flushing(&state, inner) {

@@ -163,7 +163,13 @@ impl Reserve {
 
         // The log's own files count as room, so that shrinking the log does not end the shortage.
         let room = usage.spare.saturating_add(self.file_bytes + log_bytes);
+        let was_low = self.is_low;
         let is_low = self.update(usage);
+
+        // Writes may resume for another reason, and would then fill the disk before the deletes take effect.
+        if was_low || is_low {
+            lsm.hasten_deletes();
+        }
 
         // Compactions wait for room. A flush is tried again and again, because its output may be smaller.
         let is_flush_due = statistics.immutable_memtables > 0 || lsm.waiting_portions() > 0;

@@ -1,6 +1,7 @@
 //! A table counts as large as the values to which it refers, and reads of keys skip those.
 
 use std::path::Path;
+use std::time::Duration;
 
 use tinykv_env::{Call, Env, Prng, SimEnv};
 use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
@@ -81,4 +82,18 @@ fn reads_of_headers_read_no_value_file() {
     read_keys();
     let reads = env.calls(&[Call::Read]) - before;
     assert!(reads < KEYS / 4, "{reads} reads");
+}
+
+#[test]
+fn hastened_deletes_free_their_space_within_a_second() {
+    let (env, lsm) = filled(0);
+    lsm.write(WriteBatch::new().delete_range(key(0), key(KEYS)))
+        .expect("write");
+    env.advance(Duration::from_secs(1));
+    lsm.settle().expect("settle");
+    assert!(lsm.largest_table_bytes() > 0);
+
+    lsm.hasten_deletes();
+    lsm.settle().expect("settle");
+    assert_eq!(lsm.largest_table_bytes(), 0);
 }
