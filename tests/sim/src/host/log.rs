@@ -55,6 +55,9 @@ impl<S: StateMachine> Host<S> {
                     WalError::DiskFull(_) => "log_waited_for_space",
                     _ => "log_waited_for_the_system",
                 });
+                if let (WalError::DiskFull(_), Some(disk)) = (&error, &self.small_disk) {
+                    disk.has_run_out.set(true);
+                }
                 if !was_stuck {
                     context.detail(format_args!("process {} waits: {error}", self.id));
                 }
