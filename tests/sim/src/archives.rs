@@ -20,6 +20,7 @@ use tinykv_archive::{Archive, Coordinator, Timing};
 use tinykv_backup::{Error, Location};
 use tinykv_proto::archive::Record;
 use tinykv_proto::placement::ArchiveRecordRequest;
+use tinykv_raft::GroupId;
 
 use super::transactions::Net;
 use ledger::Ledger;
@@ -60,6 +61,8 @@ pub(super) struct Archives {
     wants_race: AtomicBool,
     /// A store that coordinators cannot reach, with the time at which that ends.
     unreachable: Mutex<(u64, Duration)>,
+    /// A region whose followers drop entries, with the time at which that ends.
+    uncommitted: Mutex<Option<(GroupId, Duration)>>,
 }
 
 impl Archives {
@@ -76,6 +79,7 @@ impl Archives {
             is_over: AtomicBool::new(false),
             wants_race: AtomicBool::new(false),
             unreachable: Mutex::default(),
+            uncommitted: Mutex::default(),
         }
     }
 
@@ -100,6 +104,25 @@ impl Archives {
     /// Returns whether a change of regions should begin now.
     pub(super) fn take_race(&self) -> bool {
         self.wants_race.swap(false, Ordering::Relaxed)
+    }
+
+    /// Sometimes keeps a new leader from committing for a few cuts, as busy followers do.
+    pub(super) fn on_leader(&self, group: GroupId, now: Duration) {
+        if !self.net.is_closing() && self.net.chance(3) {
+            *self.uncommitted() = Some((group, now + 3 * TIMING.cut));
+        }
+    }
+
+    /// Returns whether the followers of a region drop its entries.
+    pub(super) fn drops_entries(&self, group: GroupId, now: Duration) -> bool {
+        self.uncommitted()
+            .is_some_and(|(held, until)| held == group && now < until)
+    }
+
+    fn uncommitted(&self) -> MutexGuard<'_, Option<(GroupId, Duration)>> {
+        self.uncommitted
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the script can continue after a gap.

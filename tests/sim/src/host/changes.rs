@@ -65,6 +65,9 @@ impl<S: StateMachine> Host<S> {
                     self.check_election(context, *group, *term, *peer)
                         .map_err(HostError::Violation)?;
                     context.report.probe("leader_elected");
+                    if let Some(archives) = &context.archives {
+                        archives.on_leader(*group, context.now());
+                    }
                     let seen = context.on_leader(store, *group, *term, *peer);
                     seen.map_err(HostError::Violation)?;
                 }

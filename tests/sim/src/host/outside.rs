@@ -130,7 +130,10 @@ impl<S: StateMachine> AnyHost for Host<S> {
             if restarted {
                 self.post(context, Event::StoreDead(message.from.store));
             }
-            if !message.carries_entries() || log_keeps_up && self.admit_entries(&message) {
+            let archives = context.archives.as_ref();
+            let keeps_up = log_keeps_up
+                && !archives.is_some_and(|it| it.drops_entries(message.group, context.now()));
+            if !message.carries_entries() || keeps_up && self.admit_entries(&message) {
                 self.post(context, Event::Message(message));
             }
         }
