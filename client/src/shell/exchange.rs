@@ -16,7 +16,7 @@ use super::batch_stream::StreamError;
 use super::connections::{Connection, Connections, has_cause, is_unsent, root_cause};
 use super::messages::{Messages, Transport};
 use super::upload_window::SMALL_BYTES_MAX;
-use crate::retry::{Access, Call, Failure, Target};
+use crate::retry::{Access, Call, Failure, Misrouted, Target};
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
 pub(super) async fn exchange(
@@ -72,6 +72,16 @@ pub(super) async fn exchange(
             }
         }
     });
+    // A store may have taken over another's IP. Only a new connection resolves the host name again.
+    let on_refusal = |failure: &Failure| {
+        if let Failure::Misrouted {
+            how: Misrouted::StoreMismatch,
+            ..
+        } = failure
+        {
+            connections.on_failure(&connection);
+        }
+    };
     let cluster = driver.placement.cluster_id();
     if pool.is_none()
         && let Some(stream) = connection.stream(cluster)
@@ -81,7 +91,7 @@ pub(super) async fn exchange(
             .call(|id, buffer| command.encode(id, buffer), give_up)
             .await;
         let answer = on_stream_result(connections, &connection, called, began)?;
-        return command.on_response(answer);
+        return command.on_response(answer).inspect_err(on_refusal);
     }
     let via = Transport::Channel(connection.store_channel(cluster).clone());
     let sent = messages.send(via, latest.saturating_sub(clock.now()));
@@ -93,7 +103,7 @@ pub(super) async fn exchange(
     match outcome {
         Ok(Ok(verdict)) => {
             connections.on_answer(&connection);
-            verdict
+            verdict.inspect_err(on_refusal)
         }
         Ok(Err(status)) => Err(on_unary_failure(
             connections,

@@ -818,6 +818,22 @@ async fn a_scan_continues_after_a_key_of_maximum_length() {
 }
 
 #[tokio::test]
+async fn a_connection_that_has_reached_another_store_is_replaced() {
+    let mut fake = Fake::start().await;
+    let [own, other] = [1, 2].map(|id| fake.stores[&id].server());
+    let client = fake.client(LONG);
+    let wire = fake.stores.get_mut(&1).expect("a store");
+    wire.lead_to(other).await;
+
+    let brief = client.with_options(Options {
+        deadline: Duration::from_millis(500),
+    });
+    brief.get("key").await.expect_err("store 2 answers");
+    wire.lead_to(own).await;
+    client.get("key").await.expect("store 1 answers");
+}
+
+#[tokio::test]
 async fn many_calls_at_once_share_connections() {
     let fake = four_regions().await;
     let client = fake.client(LONG);

@@ -69,6 +69,18 @@ impl Wire {
         self.accept(listener.expect("nobody else has the port"));
     }
 
+    /// Returns the address of the server behind the wire.
+    pub(crate) fn server(&self) -> SocketAddr {
+        self.server
+    }
+
+    /// Leads new connections to another server and keeps the old ones, as a changed DNS record does.
+    pub(crate) async fn lead_to(&mut self, server: SocketAddr) {
+        self.acceptor.shutdown().await;
+        self.server = server;
+        self.reopen();
+    }
+
     /// Carries nothing any more, old connections and new, as if packets were dropped.
     pub(crate) fn silence(&self) {
         self.mode.send_replace(Mode::Silent);
