@@ -46,9 +46,7 @@ fn a_deleted_prefix_of_large_values_leaves_the_disk() {
 
 #[test]
 fn reads_of_keys_alone_read_no_values() {
-    let mut cluster = planned(1);
-    cluster.remove_flag(Node::Store(0), "--region-split-size");
-    let cluster = within_limit(scenario::start(cluster));
+    let cluster = within_limit(scenario::start(planned(1)));
     write(&cluster, "k/", 80);
     wait_until(&cluster, || table_mib(&cluster) > 40);
     let mut redis = Connection::open(&cluster.resp()[0]).expect("connected");
@@ -90,26 +88,30 @@ fn deleting_a_damaged_value_ends_the_damage() {
 
 fn end_damage_with(command: &str) {
     const MARK: &[u8] = b"MARK-OF-THE-VALUE";
-    let cluster = within_limit(scenario::start(planned(1)));
+    let mut cluster = within_limit(scenario::start(planned(1)));
     let (_, noise) = pairs_of(VALUE_BYTES, "", 1).remove(0);
     let value = [&noise[..100], MARK, &noise[100..]].concat();
     with_client(&cluster, async |it| it.put("k/000500x", value).await);
     write(&cluster, "k/", 40);
+    wait_until(&cluster, || table_mib(&cluster) > 20);
 
-    // A compaction may copy the value before it is damaged.
-    wait_until(&cluster, || {
-        let dir = cluster.data_dir(Node::Store(0)).join("engine/lsm");
-        for path in dir.read_dir().expect("a directory").flatten() {
-            let bytes = std::fs::read(path.path()).unwrap_or_default();
-            let found = bytes.windows(MARK.len()).position(|it| it == MARK);
-            let file = std::fs::OpenOptions::new().write(true).open(path.path());
-            if let (Some(at), Ok(file)) = (found, file) {
-                file.write_all_at(b"m", at as u64).expect("written");
-            }
+    // A running store could serve the value from a cache, or from a copy that a compaction has just made.
+    within_limit(scenario::stop(&mut cluster, Node::Store(0)));
+    let dir = cluster.data_dir(Node::Store(0)).join("engine/lsm");
+    for path in dir.read_dir().expect("a directory").flatten() {
+        let bytes = std::fs::read(path.path()).unwrap_or_default();
+        let found = bytes.windows(MARK.len()).position(|it| it == MARK);
+        let file = std::fs::OpenOptions::new().write(true).open(path.path());
+        if let (Some(at), Ok(file)) = (found, file) {
+            file.write_all_at(b"m", at as u64).expect("written");
         }
-        let read = cluster.ctl(&["get", "k/000500x", "--timeout", "2"]);
-        !read.status.success()
+    }
+    cluster.start(Node::Store(0)).expect("started");
+    wait_until(&cluster, || {
+        cluster.ctl(&["get", "k/000001"]).status.success()
     });
+    let read = cluster.ctl(&["get", "k/000500x", "--timeout", "2"]);
+    assert!(!read.status.success());
     wait_until(&cluster, || output(&cluster, "status").contains("give-up"));
 
     cluster.json(command);
