@@ -52,7 +52,7 @@ pub(super) struct LogExtent {
     /// snapshot of each part.
     peak_region_bytes: u64,
     /// On a leader that retains entries, the slowest peer's index and the time since which it stands.
-    slowest: Option<(LogIndex, Duration)>,
+    pub(super) slowest: Option<(LogIndex, Duration)>,
 }
 
 impl LogExtent {

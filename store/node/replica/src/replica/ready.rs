@@ -183,6 +183,7 @@ impl<S: StateMachine> Replica<S> {
                 .iter()
                 .filter(|peer| peer.id != self.peer.id);
             self.log.led_from = self.log.truncated.index.max(self.log.leader_keeps_after);
+            self.log.slowest = None;
             self.last_heard = others.map(|peer| (peer.id, run.now)).collect();
         }
         if planted(Mutant::DoubtCalledRefusal) && change.role != Role::Leader {

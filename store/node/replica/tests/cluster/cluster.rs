@@ -111,6 +111,8 @@ pub(crate) struct Cluster {
     cut: BTreeMap<(u64, u64), u64>,
     /// Stores that receive no messages for a group.
     deaf: BTreeSet<(u64, GroupId)>,
+    /// A store that takes no entries, as one with a full disk.
+    full: Option<u64>,
     /// Messages that a script holds back, copies or loses.
     post: post::Post,
     faults: Faults,
@@ -202,6 +204,7 @@ impl Cluster {
             next_packet: 0,
             cut: BTreeMap::new(),
             deaf: BTreeSet::new(),
+            full: None,
             post: post::Post::default(),
             faults,
             crash_soon: None,
@@ -492,6 +495,7 @@ impl Cluster {
             return;
         }
         match packet {
+            Packet::Message(message) if self.full == Some(to) && message.carries_entries() => {}
             Packet::Message(message) => store.inbox.push(Event::Message(message)),
             Packet::Heartbeat(from, _, it) => store.hear(from, it, self.now),
             Packet::Snapshot(message, state, data) => {
