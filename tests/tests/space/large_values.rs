@@ -95,6 +95,13 @@ fn end_damage_with(command: &str) {
     write(&cluster, "k/", 40);
     wait_until(&cluster, || table_mib(&cluster) > 20);
 
+    // An archive records the command, and must not need the old value for that.
+    let archive = tempfile::tempdir().expect("a directory");
+    cluster.json(&format!(
+        "archive start {} --wait",
+        archive.path().display()
+    ));
+
     // A running store could serve the value from a cache, or from a copy that a compaction has just made.
     within_limit(scenario::stop(&mut cluster, Node::Store(0)));
     let dir = cluster.data_dir(Node::Store(0)).join("engine/lsm");

@@ -17,7 +17,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
 use super::{
-    Mode, advance_time, decode_live, execute_steps, find_wrong_type, load_state, paged, region_time,
+    advance_time, decode_live, execute_steps, find_wrong_type, load_state, paged, region_time,
 };
 
 pub(super) fn apply(
@@ -28,10 +28,8 @@ pub(super) fn apply(
     let list = update.steps();
     let keys: Vec<Bytes> = list.keys().cloned().collect();
 
-    // A journal or an archive may record the value that is removed.
-    let state = load_state(context);
-    let is_recorded = state.has_journal() || state.archive.mode != Mode::Off;
-    if matches!(update, Shorthand::Remove { .. }) && !is_recorded {
+    // Neither the reply nor the records of journals and archives contain a removed value.
+    if matches!(update, Shorthand::Remove { .. }) {
         context.omit_payloads();
     }
     let mut before = context.multi_get(&keys)?;
@@ -63,7 +61,7 @@ pub(super) fn apply(
         );
     }
     // A journal must not record the removal of an expired value, which other replicas may lack.
-    if state.has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
+    if load_state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
         for (key, stored) in keys.iter().zip(&mut before) {
             stored.take_if(|_| !values.contains_key(key));
         }
