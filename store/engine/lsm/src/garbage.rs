@@ -27,12 +27,12 @@ pub(crate) use samples::{OLD_AFTER, SampleCell, State};
 pub(crate) use survey::Survey;
 
 /// The share of garbage at which a new table is rewritten. Ordinary compactions may still reach it.
-const SHARE_OF_NEW: f64 = 1.0 / 2.0;
-/// The share at which new value files are collected. No other compaction reaches their garbage.
+pub(crate) const SHARE_OF_NEW: f64 = 1.0 / 2.0;
+/// The share of all new value files at which they are collected. No other compaction reaches their garbage.
 const SHARE_OF_NEW_VALUES: f64 = 1.0 / 4.0;
 
 /// The share at which any other table is rewritten.
-const SHARE_OF_OLD: f64 = 1.0 / 5.0;
+pub(crate) const SHARE_OF_OLD: f64 = 1.0 / 5.0;
 /// The share at which a table is rewritten on a full disk.
 const SHARE_MIN: f64 = 1.0 / 16.0;
 /// The share at which a table is rewritten once a step may not fit: a single sample. Deletes of small

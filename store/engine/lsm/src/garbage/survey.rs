@@ -125,13 +125,15 @@ impl Survey {
         let (tree, now) = (inner.state(), inner.context.env.now());
         let sequence = inner.visible.load(Ordering::Acquire);
         tree.version.files().next()?;
+        let has_sparse_file = inner.values.has_sparse_file();
         let pass = self.pass.lock();
         let pass = pass.as_ref()?;
         let is_current =
             pass.version.as_ptr() == Arc::as_ptr(&tree.version) && pass.sequence == sequence;
         // An overdue round waits for a thread that plans compactions, and other threads must not spin.
         let wait = pass.next_round_at.saturating_sub(now).max(INTERVAL);
-        let awaits_age = pass.awaits_age || !tree.version.small_runs().is_empty();
+        let awaits_age =
+            pass.awaits_age || has_sparse_file || !tree.version.small_runs().is_empty();
         (!is_current || !pass.remaining.is_empty() || awaits_age).then_some(wait)
     }
 

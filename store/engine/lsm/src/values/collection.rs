@@ -3,7 +3,7 @@
 //! A *round* marks the emptiest files. Every compaction moves the values that it meets out of
 //! marked files, and the tables that still refer to one are rewritten. A round takes many files,
 //! because it may rewrite all references. It begins when all files together have too much garbage, or
-//! when single files free much more than it costs to empty them.
+//! when single files have. A single file counts together with the tables that refer to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,14 +13,12 @@ use std::time::Duration;
 use tinykv_sync::Mutex;
 
 use crate::LsmOptions;
-use crate::garbage::{OLD_AFTER, Tolerance};
+use crate::garbage::{OLD_AFTER, SHARE_OF_NEW, SHARE_OF_OLD, Tolerance};
 use crate::space::Room;
 use crate::version::TableFile;
 
 /// A round collects `1 / ROUND_DIVISOR` of the garbage.
 const ROUND_DIVISOR: u64 = 4;
-/// A file is collected by itself if that frees this many times the bytes that it writes.
-const GAIN_MIN: u64 = 2;
 
 /// The state of the collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +41,8 @@ struct State {
     files: BTreeMap<u64, Usage>,
     /// The files of the current round.
     marked: BTreeSet<u64>,
-    /// The files that are worth collecting by themselves.
-    nearly_empty: BTreeSet<u64>,
+    /// The files that are worth collecting by themselves, at the latest when no new values arrive.
+    sparse: BTreeSet<u64>,
     /// The files that a damaged table keeps from being emptied. No round takes them until their uses change.
     stalled: BTreeSet<u64>,
     total_bytes: u64,
@@ -97,6 +95,12 @@ impl ValueFiles {
         !self.state.lock().marked.is_empty()
     }
 
+    /// Returns whether a file will be collected once no new values have arrived for a while.
+    pub(crate) fn has_sparse_file(&self) -> bool {
+        let state = self.state.lock();
+        !state.sparse.is_subset(&state.stalled)
+    }
+
     /// Ends a round whose remaining tables cannot be rewritten, so that other files get their turn.
     pub(crate) fn on_stalled(&self) {
         let state = &mut *self.state.lock();
@@ -130,12 +134,11 @@ impl ValueFiles {
             return Round::Running;
         }
 
-        let share = if now >= state.grown_at + OLD_AFTER {
-            tolerance.share_min()
+        let mut due = if now >= state.grown_at + OLD_AFTER {
+            state.due_files(tolerance.share_min(), SHARE_OF_OLD)
         } else {
-            tolerance.share_of_new_values()
+            state.due_files(tolerance.share_of_new_values(), SHARE_OF_NEW)
         };
-        let mut due = state.due_files(share);
         due.retain(|it| !state.stalled.contains(&it.file.meta().number));
         if due.is_empty() {
             return Round::NotDue;
@@ -195,20 +198,23 @@ impl State {
     /// Judges a file again after its uses have changed.
     fn classify(&mut self, number: u64) {
         self.stalled.remove(&number);
-        let is_nearly_empty =
-            |it: &Usage| it.garbage_bytes() >= GAIN_MIN * (it.live_bytes + it.referrer_bytes);
-        if self.files.get(&number).is_some_and(is_nearly_empty) {
-            self.nearly_empty.insert(number);
+        let usage = self.files.get(&number);
+        if usage.is_some_and(|it| it.has_garbage_share(SHARE_OF_OLD)) {
+            self.sparse.insert(number);
         } else {
-            self.nearly_empty.remove(&number);
+            self.sparse.remove(&number);
         }
     }
 
-    /// Returns the files that are worth collecting, if a `share` of garbage is tolerated.
-    fn due_files(&self, share: f64) -> Vec<&Usage> {
+    /// Returns the files that are worth collecting, if all files together may have a `share` of
+    /// garbage, and a single one `single_share`.
+    fn due_files(&self, share: f64, single_share: f64) -> Vec<&Usage> {
         let exceeds = |garbage: u64, total: u64| garbage as f64 > share * total as f64;
         if !exceeds(self.garbage_bytes(), self.total_bytes) {
-            return self.nearly_empty.iter().map(|it| &self.files[it]).collect();
+            let sparse = self.sparse.iter().map(|it| &self.files[it]);
+            return sparse
+                .filter(|it| it.has_garbage_share(single_share))
+                .collect();
         }
         let files = self.files.values();
         files
@@ -246,6 +252,11 @@ impl State {
 }
 
 impl Usage {
+    /// Returns whether at least this share of the file and of the tables that refer to it is garbage.
+    fn has_garbage_share(&self, share: f64) -> bool {
+        self.garbage_bytes() as f64 >= share * (self.total_bytes + self.referrer_bytes) as f64
+    }
+
     fn garbage_bytes(&self) -> u64 {
         self.total_bytes.saturating_sub(self.live_bytes)
     }

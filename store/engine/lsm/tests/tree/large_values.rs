@@ -67,6 +67,18 @@ fn a_deleted_eighth_leaves_the_disk_if_its_keys_were_written_together() {
 }
 
 #[test]
+fn a_partly_deleted_file_is_collected_although_the_others_have_no_garbage() {
+    for deleted in (4..=64).step_by(4) {
+        let (env, lsm) = filled(0);
+        lsm.write(WriteBatch::new().delete_range(key(0), key(deleted)))
+            .expect("write");
+        rest(&env, &lsm);
+        let garbage = lsm.garbage_bytes();
+        assert!(garbage < TABLE_BYTES / 4, "{deleted}: {garbage} bytes");
+    }
+}
+
+#[test]
 fn reads_of_headers_read_no_value_file() {
     let (env, lsm) = filled(1);
     let read_keys = || {
