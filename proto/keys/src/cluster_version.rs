@@ -105,3 +105,6 @@ pub const ENCRYPTION_FROM: u32 = 8;
 
 /// Archives and standby clusters.
 pub const ARCHIVES_FROM: u32 = 8;
+
+/// An archive's fence and witnesses, and the primary's users and settings on a standby.
+pub const FENCES_FROM: u32 = 9;
