@@ -1,7 +1,7 @@
 //! Opens S3, Google Cloud Storage and Azure buckets, with credentials from the environment or a
 //! file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use parking_lot::Mutex;
 
 use crate::Error;
 
@@ -21,14 +22,52 @@ const CREDENTIALS_FILE_VAR: &str = "TINYKV_BACKUP_CREDENTIALS";
 /// container.
 const MACHINE_ROLE_VAR: &str = "TINYKV_BACKUP_MACHINE_ROLE";
 
+/// The variables that name the file with a Google service account's key.
+const GOOGLE_KEY_FILE_VARS: [&str; 2] =
+    ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT"];
+
+/// Maximum number of buckets whose clients are kept.
+const CLIENTS_MAX: usize = 8;
+
+/// The clients that were used last. Each keeps its connections, and the temporary credentials of a role.
+static CLIENTS: Mutex<VecDeque<Client>> = Mutex::new(VecDeque::new());
+
+/// The client of one bucket.
+struct Client {
+    url: String,
+    /// The variables from which it was built, and the contents of the key files that they name.
+    settings: (Variables, [Option<Vec<u8>>; 2]),
+    store: Arc<dyn ObjectStore>,
+}
+
+/// Returns the client of a bucket. It is built again once its credentials have changed.
 pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Error> {
+    let (url, variables) = (format!("{scheme}://{bucket}"), Variables::read()?);
+    let key_files = GOOGLE_KEY_FILE_VARS.map(|name| std::fs::read(variables.0.get(name)?).ok());
+    let settings = (variables, key_files);
+    let is_current = |it: &&Client| it.url == url && it.settings == settings;
+    if let Some(client) = CLIENTS.lock().iter().find(is_current) {
+        return Ok(Arc::clone(&client.store));
+    }
+    let store = build(scheme, &url, &settings.0)?;
+    let mut clients = CLIENTS.lock();
+    clients.retain(|it| it.url != url);
+    clients.truncate(CLIENTS_MAX - 1);
+    clients.push_front(Client {
+        url,
+        settings,
+        store: Arc::clone(&store),
+    });
+    Ok(store)
+}
+
+fn build(scheme: &str, url: &str, variables: &Variables) -> Result<Arc<dyn ObjectStore>, Error> {
     #[expect(
         deprecated,
         reason = "it lacks post-quantum key exchange, but AWS-LC would add minutes to a first build"
     )]
     let _installed_before =
         tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let variables = Variables::read()?;
     // Plain HTTP is used only for an endpoint that is given with `http://`.
     let client = ClientOptions::new()
         .with_allow_http(true)
@@ -38,14 +77,13 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
         retry_timeout: Duration::from_secs(20),
         ..RetryConfig::default()
     };
-    let url = format!("{scheme}://{bucket}");
     // A macro is needed because the builders have the same methods but no common trait.
     macro_rules! build {
         ($builder:ident, $prefix:literal, $keys:expr) => {{
-            variables.require_credentials(&url, &$keys)?;
+            variables.require_credentials(url, &$keys)?;
             let build = |client: ClientOptions| {
                 let builder = $builder::new()
-                    .with_url(&url)
+                    .with_url(url)
                     .with_client_options(client)
                     .with_retry(retry.clone());
                 let settings = variables.with_prefix($prefix);
@@ -74,11 +112,7 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
                 "AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN"
             ]
         ),
-        "gs" => build!(
-            GoogleCloudStorageBuilder,
-            "GOOGLE_",
-            ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT"]
-        ),
+        "gs" => build!(GoogleCloudStorageBuilder, "GOOGLE_", GOOGLE_KEY_FILE_VARS),
         _ => build!(
             MicrosoftAzureBuilder,
             "AZURE_",
@@ -92,6 +126,7 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
 }
 
 /// The environment variables, overridden by those in the credentials file.
+#[derive(PartialEq)]
 struct Variables(BTreeMap<String, String>);
 
 impl Variables {
@@ -100,9 +135,10 @@ impl Variables {
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let mut all: BTreeMap<String, String> = texts.collect();
         if let Some(path) = all.get(CREDENTIALS_FILE_VAR).cloned() {
+            // The variable's value is not shown, because it may be a secret by mistake.
             let refuse = |problem: String| {
                 Error::Refused(format!(
-                    "{path}, named by {CREDENTIALS_FILE_VAR}: {problem}"
+                    "the file that {CREDENTIALS_FILE_VAR} names: {problem}"
                 ))
             };
             let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;

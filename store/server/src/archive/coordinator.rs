@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tinykv_archive::{Coordinator, Host, HostFuture, Lock, Timing};
 use tinykv_backup::{Cluster, Error, Location};
 use tinykv_keys::RoutingKey;
@@ -16,23 +15,14 @@ use crate::context::background::leads_first_region;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A location is opened again after this time, so that new credentials and keys take effect.
-const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
-
 struct StoreHost {
     context: StoreContext,
     cluster: Cluster,
-    /// The last location with its connections, and the time at which it was opened.
-    opened: Mutex<Option<(Location, Duration)>>,
 }
 
 /// Coordinates whenever that is this store's turn, until it stops.
 pub(crate) async fn run(context: StoreContext, cluster: Cluster) {
-    let host = StoreHost {
-        context,
-        cluster,
-        opened: Mutex::default(),
-    };
+    let host = StoreHost { context, cluster };
     let turns = async {
         loop {
             host.context.cluster.await_archive(true).await;
@@ -86,15 +76,7 @@ impl Host for StoreHost {
     }
 
     fn open(&self, url: &str) -> Result<Location, Error> {
-        let (now, opened) = (self.now(), self.opened.lock().clone());
-        if let Some((place, _)) =
-            opened.filter(|(place, at)| place.url() == url && now < *at + REOPEN_INTERVAL)
-        {
-            return Ok(place);
-        }
-        let place = Location::open(url)?;
-        *self.opened.lock() = Some((place.clone(), now));
-        Ok(place)
+        Location::open(url)
     }
 
     fn with_lock<'a>(
