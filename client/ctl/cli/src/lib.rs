@@ -44,7 +44,12 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(cli.run()),
+        Ok(runtime) => {
+            let result = runtime.block_on(cli.run());
+            // A request to a lost file server never ends.
+            runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+            result
+        }
         Err(error) => Err(failure::Failure::Refused(format!("cannot start: {error}"))),
     };
     match result {

@@ -1,36 +1,33 @@
 //! A directory, or a prefix in a bucket, that holds the backups of one cluster.
 
-use std::collections::BTreeMap;
+mod storage;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::TryStreamExt;
+use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
 use tinykv_proto::backup::{File, Manifest};
 
-use crate::error::{Error, root_cause};
-use crate::{KEY_FILE_VAR, Keys, manifest};
+use crate::{Error, KEY_FILE_VAR, Keys, manifest};
+use storage::Directory;
 
 const MARKER: &str = "TINYKV";
 
 /// The first word of the marker of an encrypted location.
 const ENCRYPTED: &str = "encrypted ";
 
-/// Maximum size of a file that is read, enough for a manifest of about a million regions.
-const FILE_BYTES_MAX: u64 = 256 << 20;
-
 /// A backup location: a directory or a bucket prefix. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Location {
     url: String,
     store: Arc<dyn ObjectStore>,
-    /// The directory's path, or `None` for a bucket.
-    pub(crate) dir: Option<PathBuf>,
+    /// `None` for a bucket.
+    dir: Option<Arc<Directory>>,
     keys: Keys,
 }
 
@@ -73,6 +70,11 @@ impl Location {
 
     /// Opens a location, reading its credentials and keys without accessing the storage.
     pub fn open(url: &str) -> Result<Location, Error> {
+        Ok(Location::open_without_keys(url)?.with_keys(Keys::from_environment()?))
+    }
+
+    /// Opens a location for files that are never encrypted.
+    pub fn open_without_keys(url: &str) -> Result<Location, Error> {
         let url = Location::parse_url(url)?;
         let (scheme, rest) = url.split_once("://").expect("a URL has a scheme");
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -90,8 +92,8 @@ impl Location {
         let path = Path::parse(path).map_err(|error| Error::Refused(format!("{url}: {error}")))?;
         Ok(Location {
             store: Arc::new(PrefixStore::new(store, path)),
-            dir: (scheme == "file").then(|| rest.into()),
-            keys: Keys::from_environment()?,
+            dir: (scheme == "file").then(|| Directory::shared(rest.into())),
+            keys: Keys::default(),
             url,
         })
     }
@@ -104,6 +106,17 @@ impl Location {
             dir: None,
             keys: Keys::default(),
         }
+    }
+
+    /// Returns the location with other keys.
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Location {
+        Location { keys, ..self }
+    }
+
+    /// Returns the directory's path, or `None` for a bucket.
+    pub(crate) fn dir(&self) -> Option<PathBuf> {
+        self.dir.as_ref().map(|it| it.path.clone())
     }
 
     /// Returns the location's URL.
@@ -135,17 +148,8 @@ impl Location {
             }
             Some(marker) => contents_of(&marker),
             None => {
-                let found = self
-                    .store
-                    .list_with_delimiter(None)
-                    .await
-                    .map_err(|it| self.storage_error("list", "", &it))?;
-                let mut names = found
-                    .objects
-                    .into_iter()
-                    .map(|it| it.location)
-                    .chain(found.common_prefixes);
-                match names.find(|name| !["", "lost+found"].contains(&name.as_ref())) {
+                let mut names = self.top_names().await?.into_iter();
+                match names.find(|name| !["", "lost+found"].contains(&name.as_str())) {
                     Some(name) => format!("`{name}`, which is not a backup"),
                     None if self.keys.is_empty() => return self.put(MARKER, own.into()).await,
                     None => return self.put(MARKER, encrypted.into()).await,
@@ -267,130 +271,11 @@ impl Location {
             .transpose()
     }
 
-    /// Lists the files of a folder, keyed by name. Ignores hidden files, such as those that file
-    /// managers create.
-    pub(crate) async fn list(&self, folder: &str) -> Result<BTreeMap<String, ObjectMeta>, Error> {
-        let named = |it: ObjectMeta| (it.location.filename().unwrap_or_default().to_owned(), it);
-        let found = self
-            .store
-            .list(Some(&folder.into()))
-            .map_ok(named)
-            .try_collect()
-            .await;
-        let mut found: BTreeMap<String, _> =
-            found.map_err(|error| self.storage_error("list", folder, &error))?;
-        found.retain(|name, _| !name.starts_with('.') && name != folder);
-        Ok(found)
-    }
-
-    /// Returns the sorted paths of the files below a folder, from the first after `offset` on.
-    pub async fn paths(&self, folder: &str, offset: &str) -> Result<Vec<String>, Error> {
-        let found = self
-            .store
-            .list_with_offset(Some(&folder.into()), &format!("{folder}/{offset}").into());
-        let found = found
-            .map_ok(|it| it.location.to_string())
-            .try_collect()
-            .await;
-        let mut paths: Vec<String> =
-            found.map_err(|error| self.storage_error("list", folder, &error))?;
-        paths.sort_unstable();
-        Ok(paths)
-    }
-
-    /// Writes a file unless it exists, and returns whether it did.
-    pub async fn create(&self, name: &str, contents: Bytes) -> Result<bool, Error> {
-        match self
-            .store
-            .put_opts(&name.into(), contents.into(), PutMode::Create.into())
-            .await
-        {
-            Ok(_) => Ok(true),
-            Err(StoreError::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.storage_error("write", name, &error)),
-        }
-    }
-
-    /// Removes a folder with all its files.
-    pub async fn delete_folder(&self, folder: &str) -> Result<(), Error> {
-        for path in self.paths(folder, "").await? {
-            self.delete(&path).await?;
-        }
-        if let Some(dir) = &self.dir {
-            let _holds_only_partial_files = std::fs::remove_dir_all(dir.join(folder));
-        }
-        Ok(())
-    }
-
-    /// Writes a file atomically and durably.
-    pub async fn put(&self, name: &str, contents: Bytes) -> Result<(), Error> {
-        let stored = self.store.put(&name.into(), contents.into()).await;
-        stored
-            .map(drop)
-            .map_err(|error| self.storage_error("write", name, &error))
-    }
-
-    /// Removes a file, if it exists.
-    pub async fn delete(&self, name: &str) -> Result<(), Error> {
-        match self.store.delete(&name.into()).await {
-            Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.storage_error("remove", name, &error)),
-        }
-    }
-
-    /// Returns the size and modification time of a file, if it exists.
-    pub async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
-        match self.store.head(&name.into()).await {
-            Ok(found) => Ok(Some(found)),
-            // S3 reports a missing file as "access denied" if the credentials can list only part of
-            // the bucket.
-            Err(StoreError::NotFound { .. } | StoreError::PermissionDenied { .. }) => Ok(None),
-            Err(error) => Err(self.storage_error("read", name, &error)),
-        }
-    }
-
-    /// Reads a file, if it exists.
-    pub async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
-        let contents = match self.store.get(&name.into()).await {
-            Err(StoreError::NotFound { .. }) => return Ok(None),
-            Ok(found) if found.meta.size > FILE_BYTES_MAX => {
-                return Err(Error::Refused(format!(
-                    "{}/{name} is too large for a file of a backup: remove it",
-                    self.url
-                )));
-            }
-            Ok(found) => found.bytes().await,
-            Err(error) => Err(error),
-        };
-        contents
-            .map(Some)
-            .map_err(|error| self.storage_error("read", name, &error))
-    }
-
     fn missing_file(&self, file: &File) -> Error {
         Error::Refused(format!(
             "{}/data/{} is missing: bring it back, or use another backup",
             self.url, file.sha256
         ))
-    }
-
-    fn storage_error(&self, verb: &str, name: &str, error: &StoreError) -> Error {
-        let remedy = match error {
-            StoreError::PermissionDenied { .. } | StoreError::Unauthenticated { .. } => {
-                "the credentials and their permissions"
-            }
-            _ if self.dir.is_some() => "the path, its permissions and its free space",
-            _ => "the bucket, its endpoint and its quota",
-        };
-        let (url, cause) = (&self.url, root_cause(error));
-        let sentence = format!("cannot {verb} {url}/{name} ({cause}): check {remedy}");
-        // The library retries temporary errors but has no error type for exhausted retries, so
-        // match the message.
-        if error.to_string().contains(" retries, max_retries: ") {
-            Error::Outage(sentence)
-        } else {
-            Error::Refused(sentence)
-        }
     }
 }
 

@@ -73,14 +73,13 @@ impl Location {
                 self.delete(&format!("verified/{id}")).await?;
                 self.delete(&format!("backups/{id}")).await?;
             }
-            if let Some(dir) = self.dir.clone() {
+            if let Some(dir) = self.dir() {
                 let tidied = tokio::task::spawn_blocking(move || sync_and_clean_up(&dir)).await;
                 let tidied = tidied.unwrap_or_else(|error| Err(error.into()));
                 tidied.map_err(|error| Error::Refused(format!("{}: {error}", self.url())))?;
             }
-            for file in &pruned.files {
-                self.delete(&format!("data/{file}")).await?;
-            }
+            let paths = Vec::from_iter(pruned.files.iter().map(|it| format!("data/{it}")));
+            self.delete_all(&paths).await?;
             let damaged = self.damaged_files().await?;
             for mark in self.list("damaged").await?.keys() {
                 if !damaged.contains(mark) {
