@@ -2,7 +2,8 @@
 
 use prost::Message;
 use serde::Serialize;
-use tinykv_proto::archive::{Record, Role};
+use tinykv_proto::archive::{Promotion, Record, Role};
+use tinykv_proto::pdpb::ClusterRole;
 use tinykv_proto::placement::OverviewResponse;
 
 use crate::collection::physical_ms;
@@ -16,8 +17,8 @@ const CUT_AGE_MS_MAX: u64 = 180_000;
 pub struct ArchiveSummary {
     /// `primary`, `switching_over`, `standby` or `fenced`.
     pub role: String,
-    /// The archive that the cluster writes or follows.
-    pub url: String,
+    /// The archive that the cluster writes or follows. Only a primary with a pending fence has none.
+    pub url: Option<String>,
     /// The time up to which all writes are archived or replayed, in milliseconds since 1970.
     pub cut_ms: Option<u64>,
     /// The age of that time.
@@ -30,6 +31,10 @@ pub struct ArchiveSummary {
     pub is_at_end: bool,
     /// While there is a problem, the size of the largest journal of a store.
     pub journal_bytes: u64,
+    /// Whether a standby's promotion was ordered, and has not happened yet.
+    pub is_promoting: bool,
+    /// The archive of the old primary, while a forced promotion has not reached it.
+    pub pending_fence: Option<String>,
     /// A lasting problem.
     pub error: Option<String>,
 }
@@ -45,20 +50,24 @@ impl ArchiveSummary {
         let source = record.source.as_ref();
         let url = source
             .map(|it| &it.url)
-            .or(record.target.as_ref().map(|it| &it.url))?;
+            .or(record.target.as_ref().map(|it| &it.url));
+        let pending_fence = record.pending_fence.as_ref().map(|it| &it.url);
+        url.or(pending_fence)?;
         let cut_ms = record.cut.map(|it| it.began_ms);
         let cut_age_ms = cut_ms.map(|it| now_ms.saturating_sub(it));
         let is_late = source.is_none_or(|it| it.until == 0) && cut_age_ms > Some(CUT_AGE_MS_MAX);
         let error = match record.role() {
             Role::Fenced => "a standby was promoted, so this cluster refuses clients",
-            _ if record.error.is_empty() && is_late => {
-                "the newest cut is more than three minutes old"
+            _ if !record.error.is_empty() => &record.error,
+            _ if source.is_some_and(|it| it.has_primary_left) => {
+                "the primary has stopped writing this archive"
             }
-            _ => &record.error,
+            _ if is_late && url.is_some() => "the newest cut is more than three minutes old",
+            _ => "",
         };
         Some(ArchiveSummary {
             role: record.role().as_str_name().to_lowercase(),
-            url: url.clone(),
+            url: url.cloned(),
             cut_ms,
             cut_age_ms,
             restorable_from_ms: Some(physical_ms(record.restorable_from)).filter(|it| *it > 0),
@@ -67,6 +76,8 @@ impl ArchiveSummary {
                 .zip(record.cut)
                 .is_some_and(|(source, cut)| cut.is_sealed || cut.timestamp == source.until),
             journal_bytes: record.journal_bytes,
+            is_promoting: source.is_some_and(|it| it.promotion() != Promotion::NotRequested),
+            pending_fence: pending_fence.cloned(),
             error: (!error.is_empty()).then(|| error.to_owned()),
         })
     }
@@ -84,4 +95,28 @@ impl ArchiveSummary {
 /// Decodes the state's record.
 pub(crate) fn record(state: &State) -> Record {
     Record::decode(state.archive().encoded.clone()).expect("placement has encoded it")
+}
+
+/// Returns the record for callers that may not stop a cluster.
+pub(crate) fn record_without_secrets(state: &State) -> Record {
+    let mut record = record(state);
+    record.fence_secret.clear();
+    if let Some(source) = &mut record.source {
+        source.fence_secret.clear();
+    }
+    if let Some(fence) = &mut record.pending_fence {
+        fence.secret.clear();
+    }
+    record
+}
+
+/// Returns the part of the record that each store keeps.
+pub(crate) fn role(state: &State) -> Option<ClusterRole> {
+    let record = state.archive().is_active.then(|| record(state))?;
+    Some(ClusterRole {
+        is_closed: record.role() != Role::Primary,
+        is_fenced: record.role() == Role::Fenced,
+        url: record.target.unwrap_or_default().url,
+        fence_secret: record.fence_secret,
+    })
 }

@@ -3,7 +3,7 @@
 use prost::Message;
 use tinykv_keys::cluster_version::ARCHIVES_FROM;
 use tinykv_process::security::Session;
-use tinykv_proto::archive::{Record, Role};
+use tinykv_proto::archive::{Promotion, Record, Role};
 use tinykv_proto::metapb;
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse, Configuration};
 use tonic::{Request, Status};
@@ -69,6 +69,23 @@ impl Service {
         })
     }
 
+    /// Records that a store has found the fence with this secret, so that the other stores stop too. It
+    /// needs no coordinator, because the region that selects one may be lost (B11).
+    pub(super) async fn on_raised_fence(&self, secret: &[u8]) {
+        if secret.is_empty() {
+            return;
+        }
+        let mut next = record(&self.group().state().read());
+        // A cluster that is switching over may yet become a standby.
+        if next.role() != Role::Primary || next.fence_secret != secret {
+            return;
+        }
+        next.set_role(Role::Fenced);
+        (next.revision, next.series, next.is_entered) = (next.revision + 1, 0, false);
+        tracing::warn!("a standby was promoted, so this cluster refuses clients from now on");
+        let _the_store_reports_it_again = self.replace_archive(&next, None).await;
+    }
+
     async fn replace_archive(&self, next: &Record, session: Option<Session>) -> Result<(), Status> {
         let state = self.group().state();
         if state.read().cluster_version() < ARCHIVES_FROM {
@@ -82,9 +99,10 @@ impl Service {
             ));
         }
         let is_closed = next.role() != Role::Primary;
+        let has_work = next.target.is_some() || next.pending_fence.is_some() || !next.is_entered;
         let row = ArchiveRow {
             revision: next.revision,
-            is_active: is_closed || next.target.is_some() || !next.is_entered,
+            is_active: is_closed || has_work,
             is_closed,
             encoded: next.encode_to_vec().into(),
         };
@@ -102,15 +120,34 @@ impl Service {
 
 /// Describes a record without its progress, for the audit log.
 fn orders(record: &Record) -> String {
-    let source = record
-        .source
-        .as_ref()
-        .map(|it| (&it.url, &it.base, it.until, it.promotion()));
-    format!(
-        "archive: {:?}, to {:?}, from {source:?}",
-        record.role(),
-        record.target
-    )
+    let mut parts = vec![match record.role() {
+        Role::Primary => "serve clients".to_owned(),
+        Role::SwitchingOver => "switch over".to_owned(),
+        Role::Standby => "be a standby".to_owned(),
+        Role::Fenced => "refuse clients".to_owned(),
+    }];
+    if let Some(source) = &record.source {
+        parts.push(format!("follow {}", source.url));
+        parts.extend((!source.base.is_empty()).then(|| format!("load base {}", source.base)));
+        parts.extend((source.until != 0).then(|| format!("stop at timestamp {}", source.until)));
+        match source.promotion() {
+            Promotion::NotRequested => {}
+            Promotion::Requested => parts.push("promote".to_owned()),
+            Promotion::Forced => parts.push("promote by force".to_owned()),
+        }
+    }
+    match &record.target {
+        Some(target) => {
+            let keep_s = target.keep_ms / 1000;
+            parts.push(format!("archive to {} and keep {keep_s} s", target.url));
+            parts.extend(target.with_users.then(|| "include users".to_owned()));
+            parts.extend(target.with_settings.then(|| "include settings".to_owned()));
+        }
+        None => parts.push("write no archive".to_owned()),
+    }
+    let pending = record.pending_fence.iter();
+    parts.extend(pending.map(|it| format!("stop the primary of {}", it.url)));
+    format!("archive: {}", parts.join(", "))
 }
 
 fn configuration(state: &State) -> Configuration {

@@ -104,7 +104,7 @@ impl placement::placement_server::Placement for Service {
             archive: state
                 .archive()
                 .is_active
-                .then(|| crate::archive::record(&state)),
+                .then(|| crate::archive::record_without_secrets(&state)),
             time_ms: now_ms,
             backups: Some(super::backups::status(state.backups(), now_ms)),
         }))

@@ -285,6 +285,7 @@ impl Service {
         };
         self.on_store_time(id, &message);
         self.on_cleared(message.cleared).await;
+        self.on_raised_fence(&message.raised_fence).await;
         let stats = stats_from_proto(&message);
         let state = leadership.on_store_heartbeat(id, stats, &settings, group.now());
         let collected =
@@ -419,6 +420,7 @@ fn state_for_store(
         safe_point: state.history().safe_point,
         cleared: state.history().cleared,
         has_archive: state.archive().is_active,
+        role: crate::archive::role(state),
         timestamp_bound_ms: state.timestamp_bound_ms(),
         replicas_to_replace: state.replicas_to_replace(store) as u64,
         forgotten: removed_to_proto(deletable),

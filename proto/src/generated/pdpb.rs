@@ -788,6 +788,9 @@ pub struct StoreHeartbeatRequest {
     /// The median delay with which the store's recent timers fired, in microseconds.
     #[prost(uint64, optional, tag = "1034")]
     pub timer_delay_us: ::core::option::Option<u64>,
+    /// The secret of the fence that has stopped this store, if any.
+    #[prost(bytes = "bytes", tag = "1035")]
+    pub raised_fence: ::prost::bytes::Bytes,
 }
 /// TinyKV: the parts of a store's disk use.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -997,6 +1000,24 @@ pub struct StoreHeartbeatResponse {
     /// Those of them that have used more than half of their reserve.
     #[prost(uint64, repeated, tag = "1033")]
     pub cramped_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// Absent for a primary without a fence.
+    #[prost(message, optional, tag = "1034")]
+    pub role: ::core::option::Option<ClusterRole>,
+}
+/// Stored, in a store's file `ROLE`: whether its cluster serves clients, and what would stop it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterRole {
+    /// The cluster is not a primary.
+    #[prost(bool, tag = "1")]
+    pub is_closed: bool,
+    /// A standby was promoted in its place.
+    #[prost(bool, tag = "2")]
+    pub is_fenced: bool,
+    /// The archive in which a promotion raises the fence, and its secret. Empty if there is no fence.
+    #[prost(string, tag = "3")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub fence_secret: ::prost::bytes::Bytes,
 }
 /// TinyKV: an order to replace a lost region by an empty one.
 #[derive(Clone, PartialEq, ::prost::Message)]

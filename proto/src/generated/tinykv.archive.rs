@@ -43,6 +43,20 @@ pub struct Record {
     /// While there is a problem, the size of the largest journal of a store.
     #[prost(uint64, tag = "14")]
     pub journal_bytes: u64,
+    /// Names the fence that stops this cluster's current history. The coordinator draws one if it is empty.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub fence_secret: ::prost::bytes::Bytes,
+    /// The fence of the old primary, until a forced promotion has reached its archive.
+    #[prost(message, optional, tag = "16")]
+    pub pending_fence: ::core::option::Option<Fence>,
+}
+/// See `tinykv_archive::Fence`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fence {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub secret: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Target {
@@ -79,6 +93,15 @@ pub struct Source {
     /// The size of the segments replayed so far.
     #[prost(uint64, tag = "8")]
     pub replayed_bytes: u64,
+    /// That of the last replayed batch.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub fence_secret: ::prost::bytes::Bytes,
+    /// A promotion may have closed the archive, or raised the fence.
+    #[prost(bool, tag = "10")]
+    pub is_closing: bool,
+    /// The primary has stopped archiving after this series.
+    #[prost(bool, tag = "11")]
+    pub has_primary_left: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Origin {
@@ -87,7 +110,7 @@ pub struct Origin {
     /// The journals have every write since the cut.
     #[prost(bool, tag = "2")]
     pub is_continued: bool,
-    /// The old archive is closed, which stops the old primary.
+    /// The old primary has confirmed that it refuses clients.
     #[prost(bool, tag = "3")]
     pub has_fenced: bool,
     /// Some regions had not reached the cut.
@@ -203,6 +226,9 @@ pub struct Batch {
     pub closed_by: u64,
     #[prost(string, tag = "12")]
     pub successor: ::prost::alloc::string::String,
+    /// That of the primary's record. The batch of a promotion repeats it.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub fence_secret: ::prost::bytes::Bytes,
 }
 /// Stored: all engine records, each range as of some time after one batch.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -330,6 +356,9 @@ pub struct Inspect {
     /// The store creates the archive if there is none.
     #[prost(bool, tag = "4")]
     pub creates: bool,
+    /// The store marks this series as one after which the cluster has left the archive; 0: none.
+    #[prost(uint64, tag = "5")]
+    pub left_series: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ArchiveResponse {
@@ -367,6 +396,9 @@ pub struct ArchiveResponse {
     pub has_data: bool,
     #[prost(bytes = "bytes", repeated, tag = "14")]
     pub named_keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The store has not learned yet that its cluster is a primary.
+    #[prost(bool, tag = "15")]
+    pub is_closed: bool,
 }
 /// A replica that is in service.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

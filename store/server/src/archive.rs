@@ -2,10 +2,11 @@
 //!
 //! A `survey` reports the positions for a cut, `export` writes batches and bases, and `replay` applies
 //! them. `limits` bounds the journals, and `inspect` answers an operator's checks. The store that leads
-//! the first region runs the `coordinator`.
+//! the first region runs the `coordinator`, and each store looks for the `fence` of a promotion.
 
 pub(crate) mod coordinator;
 mod export;
+pub(crate) mod fence;
 mod inspect;
 pub(crate) mod limits;
 mod replay;

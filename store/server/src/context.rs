@@ -13,6 +13,7 @@ pub mod long_reads;
 pub mod pause;
 pub mod placement;
 pub mod platform;
+pub(crate) mod role;
 pub(crate) mod state_copy;
 pub mod task_failures;
 pub(crate) mod throttle;

@@ -54,6 +54,7 @@ use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::Recipient;
 use tokio::runtime::Handle;
 
+use crate::archive::fence;
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
 use crate::context::intervals::Intervals;
@@ -139,6 +140,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         placement.follow_state(cluster.state_copy.mark());
         join::rejoin(&placement, &card, &settings.data_dir).await?;
     }
+    fence::search_at_start(&cluster).await;
     if !placement
         .first_policy(&guard, &stop)
         .await

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_backup::Error;
@@ -16,7 +17,7 @@ use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Enter, Record, Role, Span};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 
-use crate::{Archive, Host, Timing};
+use crate::{Archive, Fence, Host, HostFuture, Timing, orders};
 
 /// Maximum length of a reported problem, in characters.
 const ERROR_CHARS_MAX: usize = 2048;
@@ -81,6 +82,7 @@ impl<'a> Coordinator<'a> {
             biased;
             ended = Box::pin(self.execute()) => ended,
             ended = self.report_problems() => ended,
+            ended = Box::pin(self.raise_pending_fence()) => ended,
         }
     }
 
@@ -94,8 +96,32 @@ impl<'a> Coordinator<'a> {
                 Box::pin(self.write_archive(target)).await
             }
             (Role::Standby, _) => Box::pin(self.follow()).await,
+            (Role::Fenced, Some(target)) if !record.fence_secret.is_empty() => loop {
+                // All regions have entered the fenced series, so none accepts a write any more.
+                let work = async {
+                    let fence = self.fence(&target.url, &record.fence_secret)?;
+                    fence.acknowledge().await
+                };
+                let _the_promotion_warns = self.ask_archive(Box::pin(work)).await;
+                self.host.sleep(self.timing.cut).await;
+            },
             _ => std::future::pending().await,
         }
+    }
+
+    /// Raises the fence of a forced promotion as soon as its archive answers. Returns only an error.
+    async fn raise_pending_fence(&self) -> Result<(), Error> {
+        while let Some(pending) = self.record().pending_fence {
+            let work = async {
+                let fence = self.fence(&pending.url, &pending.secret)?;
+                fence.raise(self.cluster_id(), self.host.random()).await
+            };
+            match self.ask_archive(Box::pin(work)).await {
+                Ok(_) => self.update(&|it| it.pending_fence = None).await?,
+                Err(_) => self.host.sleep(self.timing.batch / 2).await,
+            }
+        }
+        std::future::pending().await
     }
 
     /// Brings all regions into the record's series and mode.
@@ -175,6 +201,7 @@ impl<'a> Coordinator<'a> {
         let _turn = self.turn.lock().await;
         let mut next = self.record();
         change(&mut next);
+        orders::fit(&mut next, self.cluster_version());
         let is_changed = next != self.record();
         next.revision += u64::from(is_changed);
         let request = ArchiveRecordRequest {
@@ -218,9 +245,30 @@ impl<'a> Coordinator<'a> {
             .map_or(0, |it| it.cluster_id)
     }
 
+    pub(crate) fn cluster_version(&self) -> u32 {
+        self.known.lock().cluster_version
+    }
+
     /// Opens an archive with the current credentials and keys.
     pub(crate) async fn open(&self, url: &str) -> Result<Archive, Error> {
-        Archive::open(self.host.open(url)?).await
+        self.ask_archive(Box::pin(Archive::open(self.host.open(url)?)))
+            .await
+    }
+
+    pub(crate) fn fence(&self, url: &str, secret: &Bytes) -> Result<Fence, Error> {
+        let place = self.host.open_without_keys(url)?;
+        Ok(Fence::new(place, secret.clone()))
+    }
+
+    /// Awaits a few small requests to an archive, for far less time than the storage allows them.
+    pub(crate) async fn ask_archive<T>(&self, work: HostFuture<'_, T>) -> Result<T, Error> {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = self.host.sleep(2 * self.timing.batch) => Err(Error::Outage(
+                "the archive does not respond: check its storage, and the way to it".to_owned(),
+            )),
+        }
     }
 
     /// Records that an activity has failed, and returns whether it has done so for long.

@@ -41,17 +41,41 @@ impl Archive {
         }
     }
 
-    /// Creates or opens a cluster's archive, and checks that its storage has conditional writes.
+    /// Creates or opens a cluster's archive.
     pub async fn claim(place: Location, cluster_id: u64) -> Result<Archive, Error> {
         place.claim_for(CONTENTS, cluster_id).await?;
-        place.put("probe", "1".into()).await?;
-        if place.create("probe", "2".into()).await? {
+        Ok(Archive { place })
+    }
+
+    /// Checks that the storage can be written, and has conditional writes. `number` must be unique.
+    pub async fn check_storage(&self, number: u64) -> Result<(), Error> {
+        let (place, name) = (&self.place, format!("probes/{number:016x}"));
+        if let Err(Error::Refused(error)) = place.get(&name).await {
+            return Err(Error::Refused(format!(
+                "{error}\nan archive needs permission to list, or a missing file looks forbidden"
+            )));
+        }
+        place.put(&name, "1".into()).await?;
+        let is_replaced = place.create(&name, "2".into()).await?;
+        let _the_credentials_may_not_delete = place.delete(&name).await;
+        if is_replaced {
             return Err(Error::Refused(format!(
                 "{} ignores conditional writes, which an archive needs: upgrade the storage",
                 place.url()
             )));
         }
-        Ok(Archive { place })
+        Ok(())
+    }
+
+    /// Records that the primary has stopped archiving after a series.
+    pub async fn mark_left(&self, series: u64) -> Result<(), Error> {
+        let name = format!("left/{series}");
+        self.place.create(&name, Bytes::new()).await.map(drop)
+    }
+
+    /// Returns whether the primary has stopped archiving after a series.
+    pub async fn has_left(&self, series: u64) -> Result<bool, Error> {
+        Ok(self.place.head(&format!("left/{series}")).await?.is_some())
     }
 
     /// Returns the numbers of the batches above `after`, in order.

@@ -33,6 +33,12 @@ pub trait Host: Send + Sync {
     /// Opens a location.
     fn open(&self, url: &str) -> Result<Location, Error>;
 
+    /// Opens a location even if the keys cannot be read.
+    fn open_without_keys(&self, url: &str) -> Result<Location, Error>;
+
+    /// Returns a number that no other process can predict.
+    fn random(&self) -> u64;
+
     /// Runs `work` under a lock of the location.
     fn with_lock<'a>(
         &'a self,

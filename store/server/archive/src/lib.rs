@@ -20,6 +20,8 @@
 //! | `data/SHA256` | the segments of bases, which share unchanged files |
 //! | `unfinished` | the `Base` in progress |
 //! | `gaps/NAME` | empty; the batch or base is damaged, or the batch begins a series |
+//! | `fences/` | see [`Fence`] |
+//! | `left/SERIES` | empty; the primary has stopped archiving after this series |
 //! | `restores/ID/` | the temporary backup of a restore |
 //! | `damaged/`, `locks/` | as for backups |
 //!
@@ -29,12 +31,14 @@
 //! # Invariants
 //!
 //! * A batch is created only if absent, from cuts taken after its predecessor was read. Two coordinators
-//!   thus cannot fork an archive, and the batch of a promotion stops the old primary (B10).
+//!   thus cannot fork an archive, and the batch of a promotion ends it (B10).
+//! * A promotion claims to have stopped the old primary only after its acknowledgement, or its seal (B11).
 //! * Records are trimmed only after their batch exists.
 //! * A gap is marked before the batch that follows it exists (B8).
 //! * A standby records the cut that it is heading for before any region moves (B7).
 
 mod catalog;
+mod fence;
 mod files;
 pub mod ranges;
 mod segments;
@@ -50,6 +54,7 @@ mod sweep;
 
 pub use catalog::{BaseName, Catalog, RestorePoint, Window};
 pub use coordinator::Coordinator;
+pub use fence::Fence;
 pub use files::Archive;
 pub use host::{Host, HostFuture, Lock, Timing};
 pub use segments::SegmentWriter;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_backup::Error;
+use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Role, Source, Target};
 
 use crate::BaseName;
@@ -28,6 +29,7 @@ pub fn stop(record: &mut Record) -> Result<(), Error> {
     require_primary(record)?;
     if record.target.take().is_some() {
         begin_series(record);
+        record.fence_secret.clear();
     }
     Ok(())
 }
@@ -100,6 +102,8 @@ pub fn promote(
             begin_series(record);
             record.set_role(Role::Primary);
             (record.origin, record.cut) = (None, None);
+            // The stores forget a fence once its secret is gone.
+            record.fence_secret.clear();
         }
         (Role::SwitchingOver | Role::Fenced, _) => {
             return refuse("another cluster may accept writes: --force reopens this one anyway");
@@ -109,6 +113,33 @@ pub fn promote(
     record.target = target.cloned();
     record.error.clear();
     Ok(())
+}
+
+/// Cancels a promotion that has not happened, or the fence that a forced one has yet to raise.
+pub fn cancel(record: &mut Record) -> Result<(), Error> {
+    match &mut record.source {
+        Some(source) if source.promotion() != Promotion::NotRequested => {
+            source.set_promotion(Promotion::NotRequested);
+            record.target = None;
+            Ok(())
+        }
+        _ if record.pending_fence.take().is_some() => Ok(()),
+        _ => refuse("no promotion is pending"),
+    }
+}
+
+/// Removes the fields that the processes of a cluster version may not know. They would drop them, so that
+/// the stored record would differ from the one that was sent.
+pub fn fit(record: &mut Record, cluster_version: u32) {
+    if cluster_version >= FENCES_FROM {
+        return;
+    }
+    record.fence_secret.clear();
+    record.pending_fence = None;
+    if let Some(source) = &mut record.source {
+        source.fence_secret.clear();
+        (source.is_closing, source.has_primary_left) = (false, false);
+    }
 }
 
 /// Returns whether all regions of a standby are at the record's cut.

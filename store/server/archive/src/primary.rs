@@ -70,7 +70,9 @@ impl Coordinator<'_> {
             }
         };
         let record = self.record();
-        let own = newest.clone().filter(|it| it.series == record.series);
+        let is_own =
+            |it: &Batch| it.series == record.series && (it.closed_by == 0 || closes(it, &record));
+        let own = newest.clone().filter(is_own);
         let sealed = own
             .as_ref()
             .and_then(|it| it.cuts.last())
@@ -79,7 +81,7 @@ impl Coordinator<'_> {
             // The batch of a promotion repeats the cut, and the standby has to meet it.
             let batch = number - u64::from(newest.is_some_and(|it| it.closed_by != 0));
             return self.update(&|it| become_standby(it, batch, cut)).await;
-        } else if newest.is_some_and(|it| it.closed_by != 0) {
+        } else if newest.is_some_and(|it| closes(&it, &record)) {
             tracing::warn!("a standby was promoted, so this cluster refuses clients from now on");
             return self
                 .update(&|it| {
@@ -115,6 +117,9 @@ impl Coordinator<'_> {
     async fn read_newest(&self, url: &str) -> Result<(u64, Option<Batch>), Error> {
         // An archive is not created here, because an empty directory may be a missing mount.
         let archive = Archive::claim(self.open(url).await?.place, self.cluster_id()).await?;
+        if self.record().is_suspended {
+            archive.check_storage(self.host.random()).await?;
+        }
         let numbers = archive
             .batch_numbers(self.record().batch.saturating_sub(1))
             .await?;
@@ -202,6 +207,13 @@ impl Primary<'_> {
     }
 }
 
+/// Returns whether a batch is that of a promotion of the record's history.
+fn closes(batch: &Batch, record: &Record) -> bool {
+    // Either side lacks a secret for a moment after the cluster version was raised.
+    let is_upgrading = batch.fence_secret.is_empty() && batch.series == record.series;
+    batch.closed_by != 0 && (batch.fence_secret == record.fence_secret || is_upgrading)
+}
+
 fn journal_is_full(store: u64) -> String {
     format!("the journal of store {store} has reached its limit")
 }
@@ -232,6 +244,7 @@ fn become_standby(record: &mut Record, batch: u64, cut: Cut) {
     record.source = Some(Source {
         url,
         series: record.series,
+        fence_secret: std::mem::take(&mut record.fence_secret),
         ..Source::default()
     });
     begin_series(record);

@@ -1,4 +1,6 @@
-//! Replays an archive into a standby, and promotes it.
+//! Replays an archive into a standby, until its `promotion`.
+
+mod promotion;
 
 use std::time::Duration;
 
@@ -6,10 +8,10 @@ use futures::future::try_join_all;
 use tinykv_backup::Error;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{Batch, Origin, Promotion, Replay, Role, Segment, Source};
+use tinykv_proto::archive::{Batch, Promotion, Replay, Segment, Source};
 
 use crate::coordinator::{Activity, Coordinator};
-use crate::orders::{begin_series, is_at_cut};
+use crate::orders::is_at_cut;
 use crate::{Archive, BaseName};
 
 /// Maximum number of batches that are replayed together.
@@ -25,7 +27,9 @@ enum Progress {
     /// The archive has nothing further for now.
     CaughtUp,
     /// The standby has closed the archive.
-    Fenced,
+    Closed,
+    /// A forced promotion has given up on the archive.
+    Failed(Error),
 }
 
 /// A standby's attempt.
@@ -45,7 +49,7 @@ impl Coordinator<'_> {
             batches: 1,
             list_at: Duration::ZERO,
         };
-        let promotion = standby.source().promotion();
+        let (promotion, mut failing_since) = (standby.source().promotion(), None);
         loop {
             if promotion != Promotion::NotRequested
                 && planted(Mutant::PromotionInMidBatch)
@@ -55,9 +59,15 @@ impl Coordinator<'_> {
                     .await?;
                 return standby.promote(Progress::CaughtUp).await;
             }
-            let progress = Box::pin(standby.step()).await;
+            let began = self.host.now();
+            let progress = tokio::select! {
+                biased;
+                progress = Box::pin(standby.step()) => progress,
+                error = Box::pin(self.await_silence()), if promotion == Promotion::Forced => Err(error),
+            };
             if progress.is_ok() {
                 self.on_success(Activity::Batch);
+                failing_since = None;
             }
             match progress {
                 Ok(Progress::Advanced) => {}
@@ -67,15 +77,28 @@ impl Coordinator<'_> {
                 Ok(_) => self.host.sleep(self.timing.cut / 2).await,
                 Err(error @ Error::Unavailable(_)) => return Err(error),
                 Err(error) => {
-                    let is_lasting =
-                        self.on_failure(Activity::Batch, &error) && standby.batches == 1;
+                    // A step of several batches may fail for a later one, and the first may be whole.
+                    let since = *failing_since.get_or_insert(began);
+                    let is_lasting = since + self.timing.batch <= self.host.now()
+                        && (standby.batches == 1 || matches!(error, Error::Outage(_)));
                     if is_lasting && promotion == Promotion::Forced && standby.is_loaded() {
                         tracing::warn!("the standby is promoted without its archive: {error}");
-                        return standby.promote(Progress::CaughtUp).await;
+                        return standby.promote(Progress::Failed(error)).await;
                     }
                     (standby.batches, standby.list_at) = (1, Duration::ZERO);
                     self.back_off(Activity::Batch, &error).await;
                 }
+            }
+        }
+    }
+
+    /// Returns once the archive has stopped responding. A store may wait for it far longer.
+    async fn await_silence(&self) -> Error {
+        let url = self.record().source.unwrap_or_default().url;
+        loop {
+            self.host.sleep(self.timing.batch).await;
+            if let Err(error @ Error::Outage(_)) = self.open(&url).await {
+                return error;
             }
         }
     }
@@ -119,7 +142,12 @@ impl Standby<'_> {
         self.batches = (2 * batches.len() as u64).clamp(1, BATCHES_MAX);
         if let Some(first) = batches.first() {
             if first.closed_by == coordinator.cluster_id() {
-                return Ok(Progress::Fenced);
+                return is_promoting.then_some(Progress::Closed).ok_or_else(|| {
+                    Error::Refused(
+                        "a cancelled promotion has ended the archive: run `standby promote --force`, or follow a new archive with a new cluster"
+                            .to_owned(),
+                    )
+                });
             }
             self.check_batch(first)?;
             batches.truncate(
@@ -141,29 +169,15 @@ impl Standby<'_> {
             {
                 return archive.batch(next).await.map(|_| Progress::Advanced);
             }
+            let has_left = archive.has_left(source.series).await?;
+            coordinator
+                .update(&|it| it.source.get_or_insert_default().has_primary_left = has_left)
+                .await?;
         }
         if !is_promoting {
             return Ok(Progress::CaughtUp);
         }
-        self.check_regions().await?;
-        archive.place.check_encryption().await?;
-        let last = Batch {
-            series: source.series,
-            cuts: Vec::from_iter(record.cut),
-            closed_by: coordinator.cluster_id(),
-            successor: record.target.unwrap_or_default().url,
-            // The old primary must be able to read it, whatever has become of earlier batches.
-            is_full: true,
-            configuration: archive
-                .full_batch(record.batch)
-                .await?
-                .and_then(|it| it.configuration),
-            ..Batch::default()
-        };
-        archive
-            .append(next, &last)
-            .await
-            .map(|_| Progress::Advanced)
+        self.close(&archive).await.map(|()| Progress::Advanced)
     }
 
     /// Fails if a batch does not continue the standby's state.
@@ -180,7 +194,7 @@ impl Standby<'_> {
     }
 
     fn check_version(&self, needed: u32) -> Result<(), Error> {
-        if self.coordinator.known.lock().cluster_version < needed {
+        if self.coordinator.cluster_version() < needed {
             return Err(Error::Refused(format!(
                 "the archive needs cluster version {needed}: upgrade the standby"
             )));
@@ -211,6 +225,7 @@ impl Standby<'_> {
     async fn replay_batches(&self, first: u64, batches: Vec<Batch>) -> Result<(), Error> {
         let (coordinator, until) = (self.coordinator, self.source().until);
         let (mut segments, mut whole, mut cut) = (Vec::new(), first - 1, None);
+        let secret = batches[batches.len() - 1].fence_secret.clone();
         for (number, batch) in (first..).zip(batches) {
             let cuts = batch
                 .cuts
@@ -246,7 +261,10 @@ impl Standby<'_> {
         }
         self.apply(&segments).await?;
         coordinator
-            .update(&|it| (it.batch, it.cut) = (whole, Some(cut)))
+            .update(&|it| {
+                (it.batch, it.cut) = (whole, Some(cut));
+                it.source.get_or_insert_default().fence_secret = secret.clone();
+            })
             .await
     }
 
@@ -284,28 +302,6 @@ impl Standby<'_> {
         );
         self.coordinator
             .sweep(Activity::Batch, &request, &mut |_| {})
-            .await
-    }
-
-    async fn promote(&self, progress: Progress) -> Result<(), Error> {
-        let record = self.coordinator.record();
-        let is_torn = !is_at_cut(&record) || self.check_regions().await.is_err();
-        let origin = Origin {
-            cut: if is_at_cut(&record) {
-                record.cut
-            } else {
-                self.source().needed
-            },
-            is_continued: !is_torn,
-            has_fenced: matches!(progress, Progress::Fenced),
-            is_torn,
-        };
-        self.coordinator
-            .update(&|it| {
-                begin_series(it);
-                it.set_role(Role::Primary);
-                (it.source, it.cut, it.origin) = (None, None, Some(origin));
-            })
             .await
     }
 }

@@ -79,6 +79,14 @@ impl Host for StoreHost {
         Location::open(url)
     }
 
+    fn open_without_keys(&self, url: &str) -> Result<Location, Error> {
+        Location::open_without_keys(url)
+    }
+
+    fn random(&self) -> u64 {
+        tinykv_backup::random_id()
+    }
+
     fn with_lock<'a>(
         &'a self,
         place: &'a Location,

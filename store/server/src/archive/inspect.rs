@@ -32,12 +32,21 @@ impl ArchiveService {
                 Archive::open(place.clone()).await?;
             }
             if inspect.writes {
-                Archive::claim(place, self.shared.cluster.id).await?;
+                let archive = Archive::claim(place, self.shared.cluster.id).await?;
+                let number = self.shared.platform.env().random_u64();
+                archive.check_storage(number).await?;
+                if inspect.left_series != 0 {
+                    archive.mark_left(inspect.left_series).await?;
+                }
             }
         }
+        let is_closed = self.shared.cluster.role.is_closed();
         let snapshot = self.shared.platform.lsm().snapshot();
         self.on_pool(move || {
-            let mut response = ArchiveResponse::default();
+            let mut response = ArchiveResponse {
+                is_closed,
+                ..ArchiveResponse::default()
+            };
             for range in archive::archived_ranges(&Bounds::ALL) {
                 let mut keys = snapshot.iter(&range.start, &range.end)?.with_headers_only();
                 response.has_data |= keys.next()?;

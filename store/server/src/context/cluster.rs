@@ -15,6 +15,7 @@ use tinykv_transaction::Timestamp;
 use tinykv_types::workspace::StringForm;
 use tokio::sync::watch;
 
+use super::role::RoleFile;
 use super::state_copy::StateCopyFile;
 
 /// The latest cluster state that this store received from placement.
@@ -24,6 +25,8 @@ pub struct ClusterState {
     pub(crate) id: u64,
     /// The state from which placement can be rebuilt.
     pub(crate) state_copy: StateCopyFile,
+    /// Whether the cluster is the primary.
+    pub(crate) role: RoleFile,
     /// The description with which this process registered.
     pub(crate) registration: OnceLock<metapb::Store>,
     wanted_replicas: AtomicU32,
@@ -62,6 +65,7 @@ impl ClusterState {
         ClusterState {
             id: record.identity().map_or(0, |it| it.cluster_id),
             state_copy: StateCopyFile::open(record.files()),
+            role: RoleFile::open(record.files()),
             registration: OnceLock::new(),
             wanted_replicas: AtomicU32::default(),
             placement_responds: AtomicBool::default(),

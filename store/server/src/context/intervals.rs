@@ -25,6 +25,8 @@ pub struct Intervals {
     pub gc: Duration,
     /// Maximum time for which a transaction may hold locks on raw keys before it is ended.
     pub raw_lock_ttl: Duration,
+    /// Interval between searches for the fence in the cluster's archive.
+    pub fence: Duration,
 }
 
 impl Default for Intervals {
@@ -39,6 +41,7 @@ impl Default for Intervals {
             leaderless: Duration::from_secs(60),
             raw_lock_ttl: Duration::from_secs(2),
             gc: Duration::from_secs(10),
+            fence: Duration::from_secs(1),
         }
     }
 }

@@ -81,6 +81,8 @@ pub trait Runtime {
     ) -> PlatformFuture<'_, Result<(), PoolClosed>>;
     /// Opens the backup location at `url`.
     fn backup_place(&self, url: &str) -> Result<Location, tinykv_backup::Error>;
+    /// Opens the location at `url`, even if the keys cannot be read.
+    fn backup_place_without_keys(&self, url: &str) -> Result<Location, tinykv_backup::Error>;
     /// Returns the number of processors.
     fn processors(&self) -> usize;
 }

@@ -42,7 +42,7 @@ struct Contents {
 
 impl StateCopyFile {
     pub(crate) fn open(files: &Arc<MetadataFiles>) -> StateCopyFile {
-        let state = read(files).unwrap_or_else(|failure| {
+        let state = read_message(files, FILE).unwrap_or_else(|failure| {
             tracing::warn!("cannot read the copy of placement's state: {failure}");
             SavedState::default()
         });
@@ -156,13 +156,17 @@ fn predicted_bound_ms(state: &SavedState, wall_clock_ms: u64) -> u64 {
     state.timestamp_bound_ms + wall_clock_ms.saturating_sub(state.wall_clock_ms)
 }
 
-fn read(files: &MetadataFiles) -> Result<SavedState, FileError> {
-    let text = files.read(FILE)?.unwrap_or_default();
-    let state = from_hex(&text).and_then(|bytes| SavedState::decode(&bytes[..]).ok());
-    state.ok_or_else(|| FileError::Damaged(files.dir().join(FILE)))
+/// Reads a file with a hexadecimal message. A missing file gives the default message.
+pub(crate) fn read_message<M: Message + Default>(
+    files: &MetadataFiles,
+    name: &'static str,
+) -> Result<M, FileError> {
+    let text = files.read(name)?.unwrap_or_default();
+    let message = from_hex(&text).and_then(|bytes| M::decode(&bytes[..]).ok());
+    message.ok_or_else(|| FileError::Damaged(files.dir().join(name)))
 }
 
-fn to_hex(bytes: &[u8]) -> String {
+pub(crate) fn to_hex(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits
         .filter_map(|it| char::from_digit(it.into(), 16))

@@ -8,7 +8,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::{tikv_grpc, tinykv_grpc};
-use crate::archive::{ArchiveService, limits};
+use crate::archive::{ArchiveService, fence, limits};
 use crate::backup::BackupService;
 use crate::context::StoreContext;
 use crate::context::platform::PlatformFuture;
@@ -73,7 +73,7 @@ impl Services {
     pub fn local_tasks(
         &self,
         context: &StoreContext,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 3] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 4] {
         let sweeps = sweeper::run(context.clone(), Arc::clone(&self.raw.coordinated));
         [
             ("raw locks", Box::pin(sweeps)),
@@ -81,6 +81,7 @@ impl Services {
                 "archive limits",
                 Box::pin(limits::run(context.clone(), self.archive.clone())),
             ),
+            ("fence", Box::pin(fence::run(context.clone()))),
             ("pages", Box::pin(garbage::run(context.clone()))),
         ]
     }

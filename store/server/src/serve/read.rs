@@ -155,7 +155,7 @@ impl Calls {
                 }
             };
             // Only a confirmed state counts, because a new leader may not have applied a promotion yet.
-            if granted.is_closed {
+            if granted.is_closed || self.shared.cluster.role.is_fenced() {
                 return Err(RegionError::CLOSED.into());
             }
             let now = advanced_to

@@ -106,6 +106,12 @@ impl Calls {
         }
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
+        // This check follows all waits. The archive's own commands close the region for all stores.
+        if self.shared.cluster.role.is_fenced()
+            && !matches!(command.operation, Operation::Archive(_))
+        {
+            return Err(RegionError::CLOSED.into());
+        }
         let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
         drop(command);
         let platform = &self.shared.platform;

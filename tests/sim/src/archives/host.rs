@@ -89,6 +89,14 @@ impl Host for Archives {
         }
     }
 
+    fn open_without_keys(&self, url: &str) -> Result<Location, Error> {
+        self.open(url)
+    }
+
+    fn random(&self) -> u64 {
+        self.net.random_below(u64::MAX)
+    }
+
     /// A removal takes no simulated time, so only writers hold their lock.
     fn with_lock<'a>(
         &'a self,

@@ -180,6 +180,13 @@ fn region_from_reply(reply: Reply) -> Option<Result<Option<metapb::Region>, Call
 }
 
 impl Runtime for SimPlatform {
+    fn backup_place_without_keys(
+        &self,
+        url: &str,
+    ) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
+        self.backup_place(url)
+    }
+
     fn backup_place(&self, url: &str) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
         Ok(self
             .archive

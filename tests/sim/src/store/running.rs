@@ -51,6 +51,7 @@ const INTERVALS: Intervals = Intervals {
     leaderless: Duration::from_secs(3),
     raw_lock_ttl: Duration::from_millis(600),
     gc: Duration::from_millis(300),
+    fence: Duration::from_millis(100),
 };
 
 /// The verification of a disk that may rot.

@@ -6,7 +6,7 @@ use tinykv_records::UtcTime;
 
 pub(crate) fn describe_archive(summary: &ArchiveSummary) -> String {
     let (url, age) = (
-        &summary.url,
+        summary.url.as_deref().unwrap_or_default(),
         format_duration(summary.cut_age_ms.unwrap_or(0)),
     );
     let mut line = match (
@@ -14,6 +14,7 @@ pub(crate) fn describe_archive(summary: &ArchiveSummary) -> String {
         summary.cut_ms,
         summary.restorable_from_ms,
     ) {
+        _ if summary.url.is_none() => "this cluster is a primary without an archive".to_owned(),
         ("standby", None, _) => format!("standby of {url}: loading the base"),
         ("standby", Some(cut), _) if summary.is_at_end => {
             format!("standby of {url}: stopped at {}", UtcTime::new(cut))
@@ -38,6 +39,13 @@ pub(crate) fn describe_archive(summary: &ArchiveSummary) -> String {
             "; up to {} a store to upload",
             format_size(summary.journal_bytes)
         );
+    }
+    if summary.is_promoting {
+        line += "; a promotion is pending, which `standby cancel` ends";
+    }
+    if let Some(old) = &summary.pending_fence {
+        line +=
+            &format!("; the old primary stops once {old} answers, unless `standby cancel` is run");
     }
     line
 }

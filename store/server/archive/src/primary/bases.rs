@@ -175,7 +175,7 @@ impl Primary<'_> {
                 self.target.url, segment.file
             )));
         }
-        base.cluster_version = coordinator.known.lock().cluster_version;
+        base.cluster_version = coordinator.cluster_version();
         let name = BaseName {
             after: base.after,
             usable: usable.number,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tinykv_backup::Error;
+use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Batch, ExportChanges, PositionList};
@@ -18,6 +19,9 @@ use crate::ranges::Positions;
 
 /// Journals below this average size are trimmed only now and then, because each trim is a range delete.
 const TRIM_BYTES_MIN: u64 = 256 << 10;
+
+/// The length of a fence's secret, in words of 64 bits.
+const SECRET_WORDS: usize = 4;
 
 /// The end of the archive.
 struct Tail {
@@ -53,6 +57,7 @@ impl Primary<'_> {
                 continue;
             };
             let appended = if self.is_due(&cuts) {
+                self.maybe_draw_secret().await?;
                 self.append(&mut tail, &cuts).await
             } else {
                 // An idle primary must notice a promotion too.
@@ -109,6 +114,21 @@ impl Primary<'_> {
         written.number == 0
             || last.began + timing.cut / 2 >= written.began + interval
             || self.wanted_after.lock().is_some_and(|it| it < last.began)
+    }
+
+    /// Gives the cluster's history a fence, unless it has one or the cluster version is too old.
+    async fn maybe_draw_secret(&self) -> Result<(), Error> {
+        let coordinator = self.coordinator;
+        if coordinator.cluster_version() < FENCES_FROM
+            || !coordinator.record().fence_secret.is_empty()
+        {
+            return Ok(());
+        }
+        let words = [(); SECRET_WORDS].map(|()| coordinator.host.random().to_le_bytes());
+        let secret = Bytes::from(words.concat());
+        coordinator
+            .update(&|it| it.fence_secret = secret.clone())
+            .await
     }
 
     async fn has_batch(&self, number: u64) -> Result<bool, Error> {
@@ -189,6 +209,7 @@ impl Primary<'_> {
             total_bytes: tail.total_bytes
                 + segments.iter().map(|it| u64::from(it.len)).sum::<u64>(),
             segments,
+            fence_secret: record.fence_secret,
             ..Batch::default()
         };
         // After a long stall of this process, the number may be free only because it was pruned.

@@ -57,6 +57,10 @@ impl Runtime for NodePlatform {
         Location::open(url)
     }
 
+    fn backup_place_without_keys(&self, url: &str) -> Result<Location, tinykv_backup::Error> {
+        Location::open_without_keys(url)
+    }
+
     fn processors(&self) -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
     }

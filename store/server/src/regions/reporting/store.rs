@@ -87,6 +87,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             space: Some(space_stats(platform)),
             timer_delay_us: Some(delays.median_us()),
             snapshot_bytes: platform.stats().snapshot_bytes,
+            raised_fence: context.cluster.role.raised_fence(),
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
@@ -171,6 +172,8 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     context.clock.observe(time, context.platform.now());
     context.feeds.set_limits(answer.feeds.as_ref());
     context.cluster.set_has_archive(answer.has_archive);
+    let role = answer.role.clone().unwrap_or_default();
+    context.cluster.role.on_response(role);
     context.split_requests.replace(&answer.load_splits);
     if answer.move_bytes_per_s > 0 {
         context.platform.limit_snapshots(answer.move_bytes_per_s);

@@ -69,7 +69,7 @@ impl Calls {
                 self.follower_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
             }
         };
-        if granted.is_closed {
+        if granted.is_closed || self.shared.cluster.role.is_fenced() {
             return Err(NotAtOnce::Other);
         }
         let answer = work(&granted.view(self.time(), ReadTier::Memory, &Unreserved));

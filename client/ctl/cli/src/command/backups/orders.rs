@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_archive::Archive;
+use tinykv_archive::{Archive, orders};
 use tinykv_backup::{Cluster, Error, Keys, Location};
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
@@ -11,9 +11,12 @@ use tinykv_keys::cluster_version::ARCHIVES_FROM;
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Inspect, Record};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Maximum wait for the stores to learn the cluster's role.
+const ROLE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A cluster that supports archives.
 pub(super) struct Site {
@@ -43,8 +46,10 @@ impl Site {
         change: &dyn Fn(&mut Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
         loop {
-            let mut next = self.record().await?;
+            let state = self.state().await?;
+            let mut next = state.record.unwrap_or_default();
             change(&mut next)?;
+            orders::fit(&mut next, state.cluster_version);
             next.revision += 1;
             let request = ArchiveRecordRequest {
                 record: Some(next.clone()),
@@ -122,6 +127,18 @@ impl Site {
             );
         }
         Ok((responses, absence))
+    }
+
+    /// Waits briefly until no store takes the cluster for closed. They learn the role with a heartbeat.
+    pub(super) async fn await_open_stores(&self) {
+        let waiting = async {
+            while let Ok((stores, _)) = self.inspect("", Inspect::default()).await
+                && stores.iter().any(|it| it.is_closed)
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _a_silent_store_learns_it_later = timeout(ROLE_WAIT_MAX, waiting).await;
     }
 
     /// Creates or opens the archive that this cluster is to write, and returns its number of batches.

@@ -7,6 +7,7 @@ use tinykv_client::Timestamp;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output;
+use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_proto::archive::{Inspect, Origin, Promotion, Record, Role, Source};
 use tinykv_proto::backup::Manifest;
 use tinykv_records::UtcTime;
@@ -30,6 +31,8 @@ pub(crate) enum StandbyCommand {
     },
     /// Replay the rest of the archive, stop the old primary, and serve clients
     Promote(Promote),
+    /// Cancel a promotion that is still pending
+    Cancel,
 }
 
 #[derive(Debug, clap::Args)]
@@ -73,6 +76,7 @@ impl StandbyCommand {
             StandbyCommand::Follow(follow) => follow.run(&site, global).await?,
             StandbyCommand::Status => {}
             StandbyCommand::Reload { yes } => reload(&site, yes).await?,
+            StandbyCommand::Cancel => return cancel(&site, global).await,
             StandbyCommand::Promote(promote) => return promote.run(&site, global).await,
         }
         show_status(&site, global).await
@@ -183,6 +187,25 @@ async fn reload(site: &Site, is_confirmed: bool) -> Result<(), Error> {
     .await
 }
 
+async fn cancel(site: &Site, global: &Global) -> Result<(), Failure> {
+    site.order(&orders::cancel).await?;
+    let state = site.state().await?;
+    let source = state.record.unwrap_or_default().source;
+    // An older cluster version does not record how far the promotion has come.
+    let is_late = source
+        .as_ref()
+        .is_some_and(|it| it.is_closing || state.cluster_version < FENCES_FROM);
+    let sentence = match source {
+        None => "this cluster no longer tries to stop the old primary",
+        Some(_) if is_late => {
+            "the promotion is cancelled, but may have stopped the old primary: see its `status`"
+        }
+        Some(_) => "the promotion is cancelled, and has not touched the old primary",
+    };
+    global.show(&json!({"may_have_fenced": is_late}), sentence);
+    Ok(())
+}
+
 impl Promote {
     async fn run(self, site: &Site, global: &Global) -> Result<(), Failure> {
         let parts = Parts {
@@ -214,10 +237,13 @@ impl Promote {
             .iter()
             .for_each(|it| output::print_note(it));
         if !self.yes {
-            let effect = if record.source.is_some_and(|it| it.until == 0) {
-                ", and the archive's primary would stop"
-            } else {
-                ""
+            let effect = match record.source {
+                Some(source) if source.has_primary_left => {
+                    ", and the old cluster, which has left the archive, may still accept writes"
+                }
+                Some(source) if source.until == 0 => ", and the archive's primary would stop",
+                Some(_) => "",
+                None => ", beside any cluster that was promoted in its place",
             };
             return Err(refusal(&format!(
                 "this cluster would serve clients{effect}: confirm it with --yes"
@@ -238,10 +264,10 @@ impl Promote {
                 && it.is_entered
                 && (it.target.is_none() || it.batch > 0 || !it.error.is_empty())
         };
-        show_origin(
-            site.wait_until(global.timeout, &is_done).await?.origin,
-            global,
-        );
+        let record = site.wait_until(global.timeout, &is_done).await;
+        let record = record.map_err(|it| it.with_line("`standby cancel` ends the promotion"))?;
+        site.await_open_stores().await;
+        show_origin(record.origin, global);
         Ok(())
     }
 }
