@@ -49,6 +49,9 @@ pub struct Record {
     /// The fence of the old primary, until a forced promotion has reached its archive.
     #[prost(message, optional, tag = "16")]
     pub pending_fence: ::core::option::Option<Fence>,
+    /// The reason that the last series ended, for the first batch of this one.
+    #[prost(string, tag = "17")]
+    pub gap_reason: ::prost::alloc::string::String,
 }
 /// See `tinykv_archive::Fence`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -229,6 +232,25 @@ pub struct Batch {
     /// That of the primary's record. The batch of a promotion repeats it.
     #[prost(bytes = "bytes", tag = "13")]
     pub fence_secret: ::prost::bytes::Bytes,
+    /// Its own number, and the timestamp of the last cut before it in the series. Both are 0 before 0.1.5.
+    #[prost(uint64, tag = "14")]
+    pub number: u64,
+    #[prost(uint64, tag = "15")]
+    pub previous: u64,
+    /// For each store, the last cut of this history that it has noted on its disk.
+    #[prost(message, repeated, tag = "16")]
+    pub witnesses: ::prost::alloc::vec::Vec<Witness>,
+    /// For the first batch of a series, the reason that the last one ended.
+    #[prost(string, tag = "17")]
+    pub gap_reason: ::prost::alloc::string::String,
+}
+/// Stored: see `tinykv_archive::Witnessed`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Witness {
+    #[prost(uint64, tag = "1")]
+    pub store: u64,
+    #[prost(uint64, tag = "2")]
+    pub timestamp: u64,
 }
 /// Stored: all engine records, each range as of some time after one batch.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -261,7 +283,7 @@ pub struct ArchiveRequest {
     /// The routing keys that remain to be done, in order.
     #[prost(message, repeated, tag = "4")]
     pub spans: ::prost::alloc::vec::Vec<Span>,
-    #[prost(oneof = "archive_request::Step", tags = "5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "archive_request::Step", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub step: ::core::option::Option<archive_request::Step>,
 }
 /// Nested message and enum types in `ArchiveRequest`.
@@ -286,6 +308,8 @@ pub mod archive_request {
         Replay(super::Replay),
         #[prost(message, tag = "12")]
         Inspect(super::Inspect),
+        #[prost(message, tag = "13")]
+        NoteCut(super::NoteCut),
     }
 }
 /// See `tinykv_command::archive::Action::Enter`.
@@ -307,6 +331,18 @@ pub struct Survey {
     /// The `token` of a pause, which ends once the positions are read; 0: none.
     #[prost(uint64, tag = "2")]
     pub pause: u64,
+    /// The timestamp of the cut that the store has noted according to the archive; 0: none.
+    #[prost(uint64, tag = "3")]
+    pub witnessed: u64,
+}
+/// Makes a store note a cut on its disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoteCut {
+    #[prost(uint64, tag = "1")]
+    pub timestamp: u64,
+    /// As in `Survey`. The store forgets the cuts before it.
+    #[prost(uint64, tag = "2")]
+    pub witnessed: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportChanges {
@@ -399,6 +435,9 @@ pub struct ArchiveResponse {
     /// The store has not learned yet that its cluster is a primary.
     #[prost(bool, tag = "15")]
     pub is_closed: bool,
+    /// Of a survey. The store's disk lacks the cut that it has noted.
+    #[prost(bool, tag = "16")]
+    pub has_gone_back: bool,
 }
 /// A replica that is in service.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! A store's part in archives and standbys, which `tinykv-archive` coordinates.
 //!
 //! A `survey` reports the positions for a cut, `export` writes batches and bases, and `replay` applies
-//! them. `limits` bounds the journals, and `inspect` answers an operator's checks. The store that leads
+//! them. `limits` bounds the journals, `witness` notes cuts, and `inspect` answers an operator's checks. The store that leads
 //! the first region runs the `coordinator`, and each store looks for the `fence` of a promotion.
 
 pub(crate) mod coordinator;
@@ -11,6 +11,7 @@ mod inspect;
 pub(crate) mod limits;
 mod replay;
 mod survey;
+mod witness;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -50,6 +51,7 @@ pub struct ArchiveService {
     last_survey: Arc<Mutex<survey::LastSurvey>>,
     files: Arc<Mutex<replay::FileCache>>,
     usage: Arc<Mutex<limits::Usage>>,
+    witness: Arc<witness::WitnessFile>,
 }
 
 /// A region that this store appears to lead.
@@ -103,6 +105,7 @@ impl Call for ArchiveRequest {
             Step::ExportChanges(export) => Box::pin(service.export_changes(&self, export)).await,
             Step::ExportBase(_) => Box::pin(service.export_base(&self)).await,
             Step::Replay(replay) => Box::pin(service.replay(&self, replay)).await,
+            Step::NoteCut(note) => Box::pin(service.note_cut(note)).await,
             Step::Inspect(inspect) => Box::pin(service.inspect(&self.url, inspect)).await,
         };
         // The coordinator takes a failed call for an absent store, and reports only refusals.
@@ -118,6 +121,7 @@ impl Call for ArchiveRequest {
 impl ArchiveService {
     pub(crate) fn new(calls: Calls) -> ArchiveService {
         ArchiveService {
+            witness: Arc::new(witness::WitnessFile::open(calls.shared.cluster.files())),
             calls,
             last_survey: Arc::default(),
             files: Arc::default(),

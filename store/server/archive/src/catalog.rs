@@ -1,12 +1,11 @@
-//! The times that an archive can restore, its verification, and the removal of its old files.
+//! The times that an archive can restore, and the removal of its old files.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use tinykv_backup::Error;
 use tinykv_backup::manifest::format_time;
-use tinykv_proto::archive::{Base, Cut, Segment};
+use tinykv_proto::archive::{Base, Cut};
 
 use crate::Archive;
 use crate::files::batch_name;
@@ -202,70 +201,6 @@ impl Archive {
                 periods.join(" and ")
             )
         }))
-    }
-
-    /// Reads every file, and returns the damage. Marks it as gaps, and unmarks what is whole again.
-    /// Calls `advanced` with the stored size of each file.
-    pub async fn verify(&self, advanced: &dyn Fn(u64)) -> Result<Vec<Error>, Error> {
-        let catalog = &self.catalog().await?;
-        let (mut damage, mut whole) = (Vec::new(), BTreeSet::new());
-        let unmark = async |name: String| {
-            if catalog.gaps.contains(&name) {
-                self.place.delete(&format!("gaps/{name}")).await
-            } else {
-                Ok(())
-            }
-        };
-        for name in &catalog.bases {
-            let Some(Base { mut segments, .. }) = self.read(&name.path()).await? else {
-                damage.extend(self.base(name).await.err());
-                continue;
-            };
-            segments.retain(|it| !whole.contains(&it.file));
-            let found = self
-                .verify_files(0, &name.to_string(), &segments, advanced)
-                .await?;
-            if found.is_empty() {
-                whole.extend(segments.into_iter().map(|it| it.file));
-                unmark(name.to_string()).await?;
-            }
-            damage.extend(found);
-        }
-        let verify_batch = async |number: u64| {
-            let Some(batch) = self.find_batch(number).await? else {
-                return Ok(Vec::from_iter(self.batch(number).await.err()));
-            };
-            let found = self
-                .verify_files(number, "", &batch.segments, advanced)
-                .await?;
-            if found.is_empty() && !batch.is_first {
-                unmark(batch_name(number)).await?;
-            }
-            Ok::<_, Error>(found)
-        };
-        if let Some((base, last)) = catalog.bases.first().zip(catalog.batches.last()) {
-            let batches = stream::iter(base.after + 1..=*last).map(&verify_batch);
-            damage.extend(batches.buffered(REQUESTS_AT_ONCE).try_concat().await?);
-        }
-        Ok(damage)
-    }
-
-    async fn verify_files(
-        &self,
-        batch: u64,
-        base: &str,
-        segments: &[Segment],
-        advanced: &dyn Fn(u64),
-    ) -> Result<Vec<Error>, Error> {
-        let (mut seen, mut damage) = (BTreeSet::new(), Vec::new());
-        for segment in segments.iter().filter(|it| seen.insert(&it.file)) {
-            let stored = self.read_file(batch, segment).await?;
-            advanced(stored.len() as u64);
-            if self.unpack(segment.file.as_bytes(), stored)?.is_none() {
-                damage.push(self.mark_damaged(batch, base, segment).await);
-            }
-        }
-        Ok(damage)
     }
 
     /// Removes all that precedes a base. The caller holds the lock for removals.

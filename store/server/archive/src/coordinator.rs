@@ -34,6 +34,8 @@ pub struct Coordinator<'a> {
     problems: Mutex<BTreeMap<Activity, (Duration, String)>>,
     /// The size of the largest journal in the last survey.
     pub(crate) journal_bytes: Mutex<u64>,
+    /// For each store, the cut that it has noted according to the newest batch.
+    pub(crate) witnesses: Mutex<BTreeMap<u64, u64>>,
 }
 
 /// A part of the coordinator's work, in the order in which problems are reported.
@@ -59,6 +61,7 @@ impl<'a> Coordinator<'a> {
             turn: tokio::sync::Mutex::default(),
             problems: Mutex::default(),
             journal_bytes: Mutex::default(),
+            witnesses: Mutex::default(),
         }
     }
 
@@ -78,6 +81,7 @@ impl<'a> Coordinator<'a> {
         let response = self.host.placement(ArchiveRecordRequest::default()).await?;
         *self.known.lock() = response;
         self.problems.lock().clear();
+        self.witnesses.lock().clear();
         tokio::select! {
             biased;
             ended = Box::pin(self.execute()) => ended,

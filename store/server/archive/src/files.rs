@@ -89,12 +89,12 @@ impl Archive {
         Ok(self.place.head(&batch_path(number)).await?.is_some())
     }
 
-    /// Reads a batch. Returns `None` if it is missing or damaged.
+    /// Reads a batch. Returns `None` if it is missing, damaged, or the copy of another.
     pub async fn find_batch(&self, number: u64) -> Result<Option<Batch>, Error> {
         Ok(self
             .read::<Batch>(&batch_path(number))
             .await?
-            .filter(|it| !it.cuts.is_empty()))
+            .filter(|it| !it.cuts.is_empty() && [0, number].contains(&it.number)))
     }
 
     /// Reads a batch that should exist, and otherwise marks a gap.
@@ -215,6 +215,15 @@ impl Archive {
         }
         let _is_worded_for_backups = self.place.mark_damaged(&base_file(segment)).await;
         self.damage(base, &path).await
+    }
+
+    /// Marks a batch or a base that does not continue the files before it, and returns the error for it.
+    pub(crate) async fn mark_foreign(&self, name: &str, subject: &str) -> Error {
+        let _the_credentials_may_only_read = self.mark_gap(name).await;
+        Error::Refused(format!(
+            "{subject} of {} breaks the history, which leaves a gap: the cluster or the archive has gone back in time",
+            self.place.url()
+        ))
     }
 
     /// Writes a message.

@@ -33,6 +33,7 @@
 //! * A batch is created only if absent, from cuts taken after its predecessor was read. Two coordinators
 //!   thus cannot fork an archive, and the batch of a promotion ends it (B10).
 //! * A promotion claims to have stopped the old primary only after its acknowledgement, or its seal (B11).
+//! * A batch names the last cut before it, and no cut counts a store that has gone back in time (B12).
 //! * Records are trimmed only after their batch exists.
 //! * A gap is marked before the batch that follows it exists (B8).
 //! * A standby records the cut that it is heading for before any region moves (B7).
@@ -40,8 +41,10 @@
 mod catalog;
 mod fence;
 mod files;
+mod history;
 pub mod ranges;
 mod segments;
+mod verification;
 
 mod coordinator;
 mod cut;
@@ -56,5 +59,7 @@ pub use catalog::{BaseName, Catalog, RestorePoint, Window};
 pub use coordinator::Coordinator;
 pub use fence::Fence;
 pub use files::Archive;
+pub use history::Witnessed;
 pub use host::{Host, HostFuture, Lock, Timing};
 pub use segments::SegmentWriter;
+pub use verification::Findings;

@@ -19,6 +19,7 @@ pub fn start(record: &mut Record, target: &Target) -> Result<(), Error> {
         None => {
             begin_series(record);
             record.cut = None;
+            record.gap_reason = "the primary had stopped archiving".to_owned();
             Ok(())
         }
     }
@@ -136,6 +137,7 @@ pub fn fit(record: &mut Record, cluster_version: u32) {
     }
     record.fence_secret.clear();
     record.pending_fence = None;
+    record.gap_reason.clear();
     if let Some(source) = &mut record.source {
         source.fence_secret.clear();
         (source.is_closing, source.has_primary_left) = (false, false);

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use crate::Archive;
 use crate::coordinator::{Activity, Coordinator};
 use crate::cut::NoCut;
+use crate::history::goes_back;
 use crate::orders::begin_series;
 use crate::ranges::Positions;
 use crate::round::{RoundError, Rounds};
@@ -29,11 +30,26 @@ struct Primary<'a> {
     target: Target,
     /// The cuts that no batch has taken yet, oldest first.
     pending: Mutex<Vec<PendingCut>>,
+    /// The stores that took part in the last cut.
+    answered: Mutex<Vec<u64>>,
     has_new_cut: Notify,
     /// A base waits for the batch of a cut that begins after this time.
     wanted_after: Mutex<Option<Duration>>,
     /// The last batch of this attempt.
     written: watch::Sender<WrittenBatch>,
+}
+
+/// The reason that a series cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+enum SeriesEnd {
+    #[error("the journal of store {0} has reached its limit")]
+    JournalFull(u64),
+    #[error("region {0} was recovered, or its journal was full")]
+    Abandoned(u64),
+    #[error("the newest batch is damaged, missing, or from another copy of this cluster")]
+    BatchLost,
+    #[error("the primary has gone back in time, and lacks writes that were archived")]
+    GoneBack,
 }
 
 #[derive(Clone, Debug)]
@@ -66,7 +82,7 @@ impl Coordinator<'_> {
             if let Err(RoundError::JournalFull(store)) = rounds.survey().await
                 && !self.record().is_suspended
             {
-                return self.end_series(&journal_is_full(store)).await;
+                return self.end_series(SeriesEnd::JournalFull(store)).await;
             }
         };
         let record = self.record();
@@ -81,7 +97,7 @@ impl Coordinator<'_> {
             // The batch of a promotion repeats the cut, and the standby has to meet it.
             let batch = number - u64::from(newest.is_some_and(|it| it.closed_by != 0));
             return self.update(&|it| become_standby(it, batch, cut)).await;
-        } else if newest.is_some_and(|it| closes(&it, &record)) {
+        } else if newest.as_ref().is_some_and(|it| closes(it, &record)) {
             tracing::warn!("a standby was promoted, so this cluster refuses clients from now on");
             return self
                 .update(&|it| {
@@ -92,14 +108,17 @@ impl Coordinator<'_> {
         } else if record.is_suspended {
             return self.update(&begin_series).await;
         } else if record.batch > number || record.batch > 0 && own.is_none() {
-            return self
-                .end_series("the newest batch is damaged or missing")
-                .await;
+            return self.end_series(SeriesEnd::BatchLost).await;
+        }
+        // The witnesses outlast a gap, because the cluster may have gone back to a time before it.
+        if let Some(batch) = newest.filter(|it| it.fence_secret == record.fence_secret) {
+            self.expect_witnesses(&batch);
         }
         let primary = Primary {
             coordinator: self,
             target,
             pending: Mutex::default(),
+            answered: Mutex::default(),
             has_new_cut: Notify::new(),
             wanted_after: Mutex::default(),
             written: watch::Sender::default(),
@@ -107,7 +126,7 @@ impl Coordinator<'_> {
         let positions = own.iter().flat_map(|it| it.positions.clone()).collect();
         tokio::select! {
             biased;
-            reason = Box::pin(primary.take_cuts(rounds, positions)) => self.end_series(&reason).await,
+            reason = Box::pin(primary.take_cuts(rounds, positions)) => self.end_series(reason).await,
             ended = Box::pin(primary.write_batches(number, own)) => ended,
             never = Box::pin(primary.keep_bases()) => match never {},
         }
@@ -128,7 +147,7 @@ impl Coordinator<'_> {
     }
 
     /// Drops all journals. The next series begins once the archive can be written.
-    async fn end_series(&self, reason: &str) -> Result<(), Error> {
+    async fn end_series(&self, reason: SeriesEnd) -> Result<(), Error> {
         if self.record().role() == Role::SwitchingOver {
             self.on_failure(
                 Activity::Cut,
@@ -139,7 +158,12 @@ impl Coordinator<'_> {
         tracing::warn!("the archive gets a gap: {reason}");
         self.update(&|it| {
             begin_series(it);
-            (it.is_suspended, it.error) = (true, reason.to_owned());
+            (it.is_suspended, it.error) = (true, reason.to_string());
+            it.gap_reason = reason.to_string();
+            // The standbys hold another history now, so their promotion must not stop this one.
+            if reason == SeriesEnd::GoneBack {
+                it.fence_secret.clear();
+            }
         })
         .await
     }
@@ -147,7 +171,7 @@ impl Coordinator<'_> {
 
 impl Primary<'_> {
     /// Takes cuts after the one with these positions. Returns the reason that the series has no more.
-    async fn take_cuts(&self, mut rounds: Rounds<'_>, mut positions: Positions) -> String {
+    async fn take_cuts(&self, mut rounds: Rounds<'_>, mut positions: Positions) -> SeriesEnd {
         let coordinator = self.coordinator;
         let (host, timing) = (coordinator.host, coordinator.timing);
         // An earlier attempt may read a sealed state after a commit index that precedes it.
@@ -157,9 +181,10 @@ impl Primary<'_> {
         loop {
             let (began, mut interval) = (host.now(), timing.cut / 10);
             match rounds.take(last.map(|_| &positions)).await {
-                Err(RoundError::JournalFull(store)) => return journal_is_full(store),
+                Err(RoundError::JournalFull(store)) => return SeriesEnd::JournalFull(store),
+                Err(RoundError::GoneBack) => return SeriesEnd::GoneBack,
                 Err(RoundError::NoCut(NoCut::Abandoned(region))) => {
-                    return format!("region {region} was recovered, or its journal was full");
+                    return SeriesEnd::Abandoned(region);
                 }
                 Err(RoundError::NoCut(NoCut::Uncovered)) => {
                     if coordinator.on_failure(
@@ -176,14 +201,19 @@ impl Primary<'_> {
                         began_ms: response.time_ms.saturating_sub(elapsed_ms),
                         ..last.unwrap_or_default()
                     };
-                    let mut changes = Positions::default();
+                    let (mut changes, mut has_gone_back) = (Positions::default(), false);
                     if let Some(capture) = capture {
                         (cut.watermarks, cut.is_sealed) =
                             (Some(capture.watermarks), capture.is_sealed && may_be_sealed);
                         changes = capture.positions.changes_since(&positions);
+                        has_gone_back = goes_back(&positions, &changes);
                         positions = capture.positions;
                     }
                     host.on_cut(began, &cut, &positions);
+                    if has_gone_back {
+                        return SeriesEnd::GoneBack;
+                    }
+                    self.answered.lock().clone_from(&rounds.answered);
                     push_cuts(
                         &mut self.pending.lock(),
                         [PendingCut {
@@ -212,10 +242,6 @@ fn closes(batch: &Batch, record: &Record) -> bool {
     // Either side lacks a secret for a moment after the cluster version was raised.
     let is_upgrading = batch.fence_secret.is_empty() && batch.series == record.series;
     batch.closed_by != 0 && (batch.fence_secret == record.fence_secret || is_upgrading)
-}
-
-fn journal_is_full(store: u64) -> String {
-    format!("the journal of store {store} has reached its limit")
 }
 
 /// Appends cuts to a list, and thins it out if it is too long.

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveResponse, Survey};
+use tinykv_proto::archive::{ArchiveResponse, Batch, NoteCut, Survey, Witness};
 
 use crate::coordinator::Coordinator;
 use crate::cut::{Capture, NoCut, StoreView, decide};
@@ -26,6 +26,8 @@ pub(crate) enum RoundError {
     NoCut(NoCut),
     /// The journal of this store has reached its limit.
     JournalFull(u64),
+    /// A store lacks a cut that it has noted.
+    GoneBack,
 }
 
 /// The rounds of one attempt.
@@ -34,6 +36,8 @@ pub(crate) struct Rounds<'a> {
     views: BTreeMap<u64, StoreView>,
     /// The length of the last round's pause.
     pub(crate) paused: Duration,
+    /// The stores that have answered the last round's first survey.
+    pub(crate) answered: Vec<u64>,
 }
 
 impl<'a> Rounds<'a> {
@@ -42,6 +46,7 @@ impl<'a> Rounds<'a> {
             coordinator,
             views: BTreeMap::new(),
             paused: Duration::ZERO,
+            answered: Vec::new(),
         }
     }
 
@@ -55,6 +60,7 @@ impl<'a> Rounds<'a> {
         // Survey the stores without pausing them. An idle cluster needs no more. Otherwise this survey
         // is the baseline that reveals which leaderships change during the pause.
         let (stores, round_trip) = self.survey().await?;
+        self.answered.clone_from(&stores);
         if last == Some(&self.decide(&stores)?.positions) {
             return Ok(None);
         }
@@ -87,6 +93,7 @@ impl<'a> Rounds<'a> {
                 let survey = Survey {
                     known: views[&store].token,
                     pause: paused?.token,
+                    witnessed: coordinator.witnessed(store),
                 };
                 let limit = limit + coordinator.timing.cut;
                 Some((
@@ -100,6 +107,9 @@ impl<'a> Rounds<'a> {
         let captures = Vec::from_iter(stores.iter().enumerate().map(capture));
         let mut captured = Vec::new();
         for (store, survey) in join_all(captures).await.into_iter().flatten() {
+            if survey.has_gone_back {
+                return Err(RoundError::GoneBack);
+            }
             self.views.entry(store).or_default().on_captured(survey);
             captured.push(store);
         }
@@ -118,6 +128,7 @@ impl<'a> Rounds<'a> {
             let step = Step::Survey(Survey {
                 known: self.views.entry(store).or_default().token,
                 pause: 0,
+                witnessed: coordinator.witnessed(store),
             });
             calls.push(async move {
                 (
@@ -139,6 +150,9 @@ impl<'a> Rounds<'a> {
                 },
             };
             match answer {
+                Some((_, Some(survey))) if survey.has_gone_back => {
+                    return Err(RoundError::GoneBack);
+                }
                 Some((store, Some(survey))) if survey.is_journal_full => {
                     return Err(RoundError::JournalFull(store));
                 }
@@ -163,6 +177,37 @@ impl<'a> Rounds<'a> {
 }
 
 impl Coordinator<'_> {
+    /// Makes stores note a cut. Returns the witnesses for its batch, with the earlier cuts of all others.
+    pub(crate) async fn gather_witnesses(&self, stores: &[u64], timestamp: u64) -> Vec<Witness> {
+        let note = |&store: &u64| {
+            let witnessed = self.witnessed(store);
+            let step = Step::NoteCut(NoteCut {
+                timestamp,
+                witnessed,
+            });
+            self.call_within(self.timing.cut, store, step)
+        };
+        let responses = join_all(stores.iter().map(note)).await;
+        let mut all = self.witnesses.lock().clone();
+        let noted = stores.iter().zip(responses).filter(|(_, it)| it.is_some());
+        all.extend(noted.map(|(store, _)| (*store, timestamp)));
+        let present = self.stores().into_iter();
+        Vec::from_iter(present.filter_map(|store| {
+            let timestamp = *all.get(&store)?;
+            Some(Witness { store, timestamp })
+        }))
+    }
+
+    /// Makes the next rounds check the witnesses of a batch.
+    pub(crate) fn expect_witnesses(&self, batch: &Batch) {
+        let named = batch.witnesses.iter().map(|it| (it.store, it.timestamp));
+        *self.witnesses.lock() = named.collect();
+    }
+
+    fn witnessed(&self, store: u64) -> u64 {
+        self.witnesses.lock().get(&store).copied().unwrap_or(0)
+    }
+
     async fn call_within(
         &self,
         limit: Duration,

@@ -8,9 +8,10 @@ use futures::future::try_join_all;
 use tinykv_backup::Error;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{Batch, Promotion, Replay, Segment, Source};
+use tinykv_proto::archive::{Batch, Cut, Promotion, Replay, Segment, Source};
 
 use crate::coordinator::{Activity, Coordinator};
+use crate::history::continues;
 use crate::orders::is_at_cut;
 use crate::{Archive, BaseName};
 
@@ -20,6 +21,9 @@ const BATCHES_MAX: u64 = 64;
 /// Limits of one request to the stores.
 const REQUEST_BYTES_MAX: u64 = 512 << 20;
 const REQUEST_SEGMENTS_MAX: usize = 4096;
+
+const ARCHIVE_HAS_GONE_BACK: &str =
+    "it has gone back in time, and lacks writes that this standby has";
 
 /// The outcome of one step.
 enum Progress {
@@ -149,13 +153,13 @@ impl Standby<'_> {
                     )
                 });
             }
-            self.check_batch(first)?;
-            batches.truncate(
-                batches
-                    .iter()
-                    .take_while(|it| self.check_batch(it).is_ok())
-                    .count(),
-            );
+            let mut last = record.cut;
+            self.check_batch(next, first, last)?;
+            let continuing = (next..).zip(&batches).take_while(|(number, batch)| {
+                let before = std::mem::replace(&mut last, batch.cuts.last().copied());
+                self.check_batch(*number, batch, before).is_ok()
+            });
+            batches.truncate(continuing.count());
             return self
                 .replay_batches(next, batches)
                 .await
@@ -169,6 +173,7 @@ impl Standby<'_> {
             {
                 return archive.batch(next).await.map(|_| Progress::Advanced);
             }
+            self.check_last_batch(&archive).await?;
             let has_left = archive.has_left(source.series).await?;
             coordinator
                 .update(&|it| it.source.get_or_insert_default().has_primary_left = has_left)
@@ -180,17 +185,36 @@ impl Standby<'_> {
         self.close(&archive).await.map(|()| Progress::Advanced)
     }
 
-    /// Fails if a batch does not continue the standby's state.
-    fn check_batch(&self, batch: &Batch) -> Result<(), Error> {
+    /// Fails if a batch does not continue from the cut `last`, or from the standby's base (B12).
+    fn check_batch(&self, number: u64, batch: &Batch, last: Option<Cut>) -> Result<(), Error> {
+        let source = self.source();
+        let base = BaseName::parse(&source.base).filter(|it| it.usable == number);
+        let cuts = last.map(|it| it.timestamp).into_iter();
+        let is_continued = cuts
+            .chain(base.map(|it| it.timestamp))
+            .all(|it| continues(batch, it));
         let problem = match (batch.closed_by, &batch.successor[..]) {
-            (0, _) if batch.series == self.source().series => {
-                return self.check_version(batch.cluster_version);
-            }
-            (0, _) => "the archive has a gap: `standby reload` loads its newest base".to_owned(),
+            (0, _) if batch.series != source.series => return Err(gap(&batch.gap_reason)),
+            (0, _) if !is_continued => return Err(gap(ARCHIVE_HAS_GONE_BACK)),
+            (0, _) => return self.check_version(batch.cluster_version),
             (_, "") => "another cluster was promoted, and writes no archive".to_owned(),
             (_, url) => format!("another cluster was promoted: run `standby follow {url}`"),
         };
         Err(Error::Refused(problem))
+    }
+
+    /// Fails if the archive no longer ends with the batch that the standby has replayed.
+    async fn check_last_batch(&self, archive: &Archive) -> Result<(), Error> {
+        let record = self.coordinator.record();
+        let is_current = match archive.find_batch(record.batch).await? {
+            Some(batch) => {
+                batch.cuts.last().map(|it| it.timestamp) == record.cut.map(|it| it.timestamp)
+            }
+            None => record.batch == 0 || archive.has_batch(record.batch).await?,
+        };
+        is_current
+            .then_some(())
+            .ok_or_else(|| gap(ARCHIVE_HAS_GONE_BACK))
     }
 
     fn check_version(&self, needed: u32) -> Result<(), Error> {
@@ -304,6 +328,16 @@ impl Standby<'_> {
             .sweep(Activity::Batch, &request, &mut |_| {})
             .await
     }
+}
+
+fn gap(reason: &str) -> Error {
+    let reason = match reason {
+        "" => String::new(),
+        reason => format!(", because {reason}"),
+    };
+    Error::Refused(format!(
+        "the archive has a gap{reason}: `standby reload` loads its newest base"
+    ))
 }
 
 fn numbered(batch: u64, segments: Vec<Segment>) -> impl Iterator<Item = Segment> {

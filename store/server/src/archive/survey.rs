@@ -118,7 +118,10 @@ impl ArchiveService {
                 leadership: state.map(|it| (index, Arc::clone(it))),
             });
         }
-        Ok(self.respond(survey.known, replicas))
+        Ok(ArchiveResponse {
+            has_gone_back: self.witness.lacks(survey.witnessed),
+            ..self.respond(survey.known, replicas)
+        })
     }
 
     fn respond(&self, known: u64, replicas: Vec<SurveyedReplica>) -> ArchiveResponse {

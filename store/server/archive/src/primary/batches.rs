@@ -9,7 +9,7 @@ use tinykv_backup::Error;
 use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, Batch, ExportChanges, PositionList};
+use tinykv_proto::archive::{ArchiveRequest, Batch, Cut, ExportChanges, PositionList};
 use tinykv_proto::placement::ArchiveRecordRequest;
 
 use super::{PendingCut, Primary, WrittenBatch, push_cuts};
@@ -29,6 +29,8 @@ struct Tail {
     number: u64,
     /// Its positions, or none if it is of another series.
     positions: Positions,
+    /// Its last cut, or the default if it is of another series.
+    cut: Cut,
     configuration: Option<Bytes>,
     total_bytes: u64,
 }
@@ -44,6 +46,7 @@ impl Primary<'_> {
         let mut tail = Tail {
             number,
             positions: newest.positions.into_iter().collect(),
+            cut: newest.cuts.last().copied().unwrap_or_default(),
             configuration: newest.configuration,
             total_bytes: newest.total_bytes,
         };
@@ -178,6 +181,14 @@ impl Primary<'_> {
             self.trim(&changes).await;
         }
 
+        // The stores note the cut before any batch says that they have (B12).
+        let cut = cuts[cuts.len() - 1].cut;
+        let mut witnesses = Vec::new();
+        if coordinator.cluster_version() >= FENCES_FROM {
+            let stores = self.answered.lock().clone();
+            witnesses = coordinator.gather_witnesses(&stores, cut.timestamp).await;
+        }
+
         let request = ArchiveRecordRequest {
             wants_configuration: true,
             ..ArchiveRecordRequest::default()
@@ -210,6 +221,12 @@ impl Primary<'_> {
                 + segments.iter().map(|it| u64::from(it.len)).sum::<u64>(),
             segments,
             fence_secret: record.fence_secret,
+            number,
+            previous: tail.cut.timestamp,
+            witnesses,
+            gap_reason: Some(record.gap_reason)
+                .filter(|_| is_first)
+                .unwrap_or_default(),
             ..Batch::default()
         };
         // After a long stall of this process, the number may be free only because it was pruned.
@@ -218,9 +235,11 @@ impl Primary<'_> {
         {
             return Ok(false);
         }
+        coordinator.expect_witnesses(&batch);
         *tail = Tail {
             number,
             positions,
+            cut,
             configuration,
             total_bytes: batch.total_bytes,
         };

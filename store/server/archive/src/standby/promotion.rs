@@ -30,6 +30,8 @@ impl Standby<'_> {
             closed_by: self.coordinator.cluster_id(),
             successor: record.target.unwrap_or_default().url,
             fence_secret: source.fence_secret,
+            number: record.batch + 1,
+            previous: record.cut.map_or(0, |it| it.timestamp),
             // The old primary must be able to read it, whatever has become of earlier batches.
             is_full: true,
             configuration: archive

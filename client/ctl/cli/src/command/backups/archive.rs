@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::json;
-use tinykv_archive::{Archive, orders};
+use tinykv_archive::{Archive, Findings, orders};
 use tinykv_backup::Location;
 use tinykv_backup::manifest::{self, format_time};
 use tinykv_console::failure::Failure;
@@ -171,10 +172,15 @@ async fn show_periods(archive: &Archive, global: &Global) -> Result<(), Failure>
 }
 
 async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
-    let bar = Progress::new(None);
-    let damage = archive.verify(&|bytes| bar.advance(bytes, 0)).await;
-    bar.finish();
-    let damage = damage?;
+    let bar = Mutex::new(Progress::new(None));
+    let findings = archive.verify(&|bytes| bar.lock().advance(bytes, 0)).await;
+    bar.into_inner().finish();
+    let Findings { damage, new_series } = findings?;
+    for (cut, reason) in &new_series {
+        let time = format_time(cut.timestamp);
+        let separator = if reason.is_empty() { "" } else { ": " };
+        output::print_note(&format!("a gap ends at {time}{separator}{reason}"));
+    }
     damage
         .iter()
         .for_each(|it| output::print_note(&it.to_string()));
@@ -206,7 +212,7 @@ async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
         manifest::files(&backup).map(|it| it.keys).sum(),
     );
     global.show(
-        &json!({"time": time, "keys": keys}),
+        &json!({"time": time, "keys": keys, "gaps": new_series.len()}),
         &format!(
             "all files are whole, and the state of {time} restores with {}",
             format_count(keys, "key")
