@@ -2,7 +2,7 @@
 
 use prost::Message;
 use serde::Serialize;
-use tinykv_proto::archive::{Promotion, Record, Role};
+use tinykv_proto::archive::{Cut, Promotion, Record, Role};
 use tinykv_proto::pdpb::ClusterRole;
 use tinykv_proto::placement::OverviewResponse;
 
@@ -27,6 +27,14 @@ pub struct ArchiveSummary {
     pub restorable_from_ms: Option<u64>,
     /// The number of earlier periods that cannot be restored.
     pub gaps: u32,
+    /// The latest periods since that time which have no cuts, as pairs of the nearest times that have one.
+    pub periods_without_cuts_ms: Vec<[u64; 2]>,
+    /// The time for which a primary's archive keeps its history.
+    pub keep_ms: Option<u64>,
+    /// Whether that archive includes the users.
+    pub with_users: bool,
+    /// Whether it includes the settings.
+    pub with_settings: bool,
     /// Whether a standby has stopped at the requested time, or at the last cut of a switch-over.
     pub is_at_end: bool,
     /// While there is a problem, the size of the largest journal of a store.
@@ -42,19 +50,27 @@ pub struct ArchiveSummary {
 impl ArchiveSummary {
     /// Returns the summary in an overview, if the cluster writes or follows an archive.
     pub fn of(overview: &OverviewResponse) -> Option<ArchiveSummary> {
-        ArchiveSummary::new(overview.archive.as_ref()?, overview.time_ms)
+        let wall_ms = overview
+            .time_ms
+            .saturating_add_signed(overview.clock_ahead_ms);
+        ArchiveSummary::new(overview.archive.as_ref()?, overview.time_ms, wall_ms)
     }
 
-    /// Summarizes a record at placement's time `now_ms`.
-    pub fn new(record: &Record, now_ms: u64) -> Option<ArchiveSummary> {
+    /// Summarizes a record at placement's time `now_ms`, when its wall clock shows `wall_ms`.
+    pub fn new(record: &Record, now_ms: u64, wall_ms: u64) -> Option<ArchiveSummary> {
         let source = record.source.as_ref();
         let url = source
             .map(|it| &it.url)
             .or(record.target.as_ref().map(|it| &it.url));
         let pending_fence = record.pending_fence.as_ref().map(|it| &it.url);
         url.or(pending_fence)?;
-        let cut_ms = record.cut.map(|it| it.began_ms);
-        let cut_age_ms = cut_ms.map(|it| now_ms.saturating_sub(it));
+        let cut_ms = record.cut.as_ref().map(began_wall_ms);
+        // Placement's time has no steps, but only the wall clock is shared with another site.
+        let cut_age_ms = record.cut.map(|it| match source {
+            Some(_) if it.began_wall_ms != 0 => wall_ms.saturating_sub(it.began_wall_ms),
+            _ => now_ms.saturating_sub(it.began_ms),
+        });
+        let target = record.target.as_ref().filter(|_| source.is_none());
         let is_late = source.is_none_or(|it| it.until == 0) && cut_age_ms > Some(CUT_AGE_MS_MAX);
         let error = match record.role() {
             Role::Fenced => "a standby was promoted, so this cluster refuses clients",
@@ -70,7 +86,16 @@ impl ArchiveSummary {
             url: url.cloned(),
             cut_ms,
             cut_age_ms,
-            restorable_from_ms: Some(physical_ms(record.restorable_from)).filter(|it| *it > 0),
+            restorable_from_ms: [
+                record.restorable_from_ms,
+                physical_ms(record.restorable_from),
+            ]
+            .into_iter()
+            .find(|it| *it > 0),
+            periods_without_cuts_ms: periods_without_cuts_ms(record),
+            keep_ms: target.map(|it| it.keep_ms),
+            with_users: target.is_some_and(|it| it.with_users),
+            with_settings: target.is_some_and(|it| it.with_settings),
             gaps: record.gaps,
             is_at_end: source
                 .zip(record.cut)
@@ -90,6 +115,21 @@ impl ArchiveSummary {
             "archive"
         }
     }
+}
+
+/// Returns the time on the wall clock before which a cut has every write.
+pub fn began_wall_ms(cut: &Cut) -> u64 {
+    match cut.began_wall_ms {
+        0 => cut.began_ms,
+        wall_ms => wall_ms,
+    }
+}
+
+fn periods_without_cuts_ms(record: &Record) -> Vec<[u64; 2]> {
+    let is_offered = |timestamp| (1..=timestamp).contains(&record.restorable_from);
+    let pairs = record.periods.windows(2);
+    let pairs = pairs.filter(|it| is_offered(it[0].last) && it[0].to_ms < it[1].from_ms);
+    pairs.map(|it| [it[0].to_ms, it[1].from_ms]).collect()
 }
 
 /// Decodes the state's record.

@@ -169,7 +169,8 @@ impl Collector for Metrics {
             gauge(name, help, value as u64)?;
         }
         encode_regions(&mut gauge, view, settings, now)?;
-        encode_backups(&mut gauge, &state, time_ms)?;
+        let wall_ms = group.wall_clock().as_millis() as u64;
+        encode_backups(&mut gauge, &state, (time_ms, wall_ms))?;
         let delays = leadership
             .collection
             .lock()
@@ -262,9 +263,9 @@ fn encode_network(
 fn encode_backups(
     gauge: &mut impl FnMut(&str, &str, u64) -> std::fmt::Result,
     state: &State,
-    time_ms: u64,
+    (time_ms, wall_ms): (u64, u64),
 ) -> std::fmt::Result {
-    let archive = ArchiveSummary::new(&archive::record(state), time_ms);
+    let archive = ArchiveSummary::new(&archive::record(state), time_ms, wall_ms);
     gauge(
         "tinykv_archive_cut_timestamp_seconds",
         "Time up to which writes are archived, or replayed by a standby; 0: none.",

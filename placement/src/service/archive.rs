@@ -61,6 +61,7 @@ impl Service {
             header,
             timestamp,
             time_ms,
+            wall_ms: self.group().wall_clock().as_millis() as u64,
             record: Some(record(&state)),
             configuration: request.wants_configuration.then(|| configuration(&state)),
             cluster_version: state.cluster_version(),

@@ -1328,7 +1328,7 @@ pub struct ChangeRuleResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ArchiveRecordRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
@@ -1361,6 +1361,9 @@ pub struct ArchiveRecordResponse {
     /// The ids and addresses of the stores.
     #[prost(message, repeated, tag = "8")]
     pub stores: ::prost::alloc::vec::Vec<super::super::metapb::Store>,
+    /// The leader's wall clock, in milliseconds since 1970.
+    #[prost(uint64, tag = "9")]
+    pub wall_ms: u64,
 }
 /// The action of a drain request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use tinykv_backup::Error;
-use tinykv_backup::manifest::format_time;
 use tinykv_proto::archive::{Base, Cut};
 
 use crate::Archive;
@@ -46,17 +45,6 @@ pub struct Window {
     pub bases: Vec<BaseName>,
     /// The last batch.
     pub end: u64,
-}
-
-/// A cut, and the way to it.
-#[derive(Clone, Copy, Debug)]
-pub struct RestorePoint {
-    /// The base to load.
-    pub base: BaseName,
-    /// The batch with the cut.
-    pub batch: u64,
-    /// The cut.
-    pub cut: Cut,
 }
 
 impl BaseName {
@@ -154,53 +142,6 @@ impl Archive {
             .cuts
             .pop()
             .expect("a batch has a cut"))
-    }
-
-    /// Finds the last cut at or before a time in milliseconds, or the newest of all.
-    pub async fn find(&self, at_ms: Option<u64>) -> Result<RestorePoint, Error> {
-        let catalog = self.catalog().await?;
-        let is_early = |timestamp: u64| at_ms.is_none_or(|it| timestamp >> LOGICAL_BITS <= it);
-        let mut periods = Vec::new();
-        for window in catalog.windows() {
-            let last = self.last_cut(window.end).await?;
-            let reaches = at_ms.map_or(catalog.batches.last() == Some(&window.end), |it| {
-                it <= last.timestamp >> LOGICAL_BITS
-            });
-            let Some(&base) = window
-                .bases
-                .iter()
-                .rfind(|it| reaches && is_early(it.timestamp))
-            else {
-                periods.push(format!(
-                    "from {} to {}",
-                    format_time(window.bases[0].timestamp),
-                    format_time(last.timestamp)
-                ));
-                continue;
-            };
-            let (mut batch, mut highest) = (base.usable, window.end);
-            while batch < highest {
-                let middle = (batch + highest).div_ceil(2);
-                if is_early(self.batch(middle).await?.cuts[0].timestamp) {
-                    batch = middle;
-                } else {
-                    highest = middle - 1;
-                }
-            }
-            let mut cuts = self.batch(batch).await?.cuts.into_iter();
-            if let Some(cut) = cuts.rfind(|it| is_early(it.timestamp)) {
-                return Ok(RestorePoint { base, batch, cut });
-            }
-        }
-        let url = self.place.url();
-        Err(Error::Refused(if periods.is_empty() {
-            format!("{url} has no complete base: see `archive status`")
-        } else {
-            format!(
-                "{url} cannot restore that time, only {}",
-                periods.join(" and ")
-            )
-        }))
     }
 
     /// Removes all that precedes a base. The caller holds the lock for removals.

@@ -65,7 +65,8 @@ pub enum Lock {
 pub struct Timing {
     /// Between cuts. Retries and polls take fractions of it.
     pub cut: Duration,
-    /// Between batches with writes. A problem that lasts this long is reported.
+    /// Between batches with writes. A problem that lasts this long is reported, and a cut that is this much
+    /// older than a requested time is refused.
     pub batch: Duration,
     /// Between batches without writes.
     pub idle_batch: Duration,

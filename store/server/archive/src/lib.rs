@@ -42,7 +42,9 @@ mod catalog;
 mod fence;
 mod files;
 mod history;
+pub mod periods;
 pub mod ranges;
+mod search;
 mod segments;
 mod verification;
 
@@ -55,11 +57,12 @@ mod round;
 mod standby;
 mod sweep;
 
-pub use catalog::{BaseName, Catalog, RestorePoint, Window};
+pub use catalog::{BaseName, Catalog, Window};
 pub use coordinator::Coordinator;
 pub use fence::Fence;
 pub use files::Archive;
 pub use history::Witnessed;
 pub use host::{Host, HostFuture, Lock, Timing};
+pub use search::{Moment, RestorePoint};
 pub use segments::SegmentWriter;
 pub use verification::Findings;

@@ -136,11 +136,19 @@ pub fn fit(record: &mut Record, cluster_version: u32) {
         return;
     }
     record.fence_secret.clear();
-    record.pending_fence = None;
     record.gap_reason.clear();
+    record.periods.clear();
+    (record.pending_fence, record.restorable_from_ms) = (None, 0);
+    let mut cuts = vec![&mut record.cut];
+    cuts.extend(record.origin.as_mut().map(|it| &mut it.cut));
     if let Some(source) = &mut record.source {
         source.fence_secret.clear();
         (source.is_closing, source.has_primary_left) = (false, false);
+        source.options = None;
+        cuts.push(&mut source.needed);
+    }
+    for cut in cuts.into_iter().flatten() {
+        (cut.wall_ms, cut.began_wall_ms) = (0, 0);
     }
 }
 
@@ -158,7 +166,12 @@ pub fn is_at_cut(record: &Record) -> bool {
 /// Asks the coordinator for a new series, which continues nothing.
 pub(crate) fn begin_series(record: &mut Record) {
     (record.series, record.is_entered, record.is_suspended) = (0, false, false);
-    (record.batch, record.restorable_from) = (0, 0);
+    (
+        record.batch,
+        record.restorable_from,
+        record.restorable_from_ms,
+    ) = (0, 0, 0);
+    record.periods.clear();
     record.error.clear();
     if let Some(origin) = &mut record.origin {
         origin.is_continued = false;

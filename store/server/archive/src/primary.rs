@@ -1,5 +1,6 @@
 //! Writes a primary's archive. Cuts, `batches` and `bases` proceed side by side.
 
+mod append;
 mod bases;
 mod batches;
 
@@ -8,15 +9,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tinykv_backup::Error;
 use tinykv_proto::archive::{Batch, Cut, Record, Role, Source, Target};
+use tinykv_proto::placement::ArchiveRecordResponse;
 use tokio::sync::{Notify, watch};
 
-use crate::Archive;
 use crate::coordinator::{Activity, Coordinator};
 use crate::cut::NoCut;
 use crate::history::goes_back;
 use crate::orders::begin_series;
 use crate::ranges::Positions;
 use crate::round::{RoundError, Rounds};
+use crate::{Archive, periods};
 
 /// Limit on the cuts that wait for a batch, each counted with its positions. Above it, every other is dropped.
 const PENDING_WEIGHT_MAX: usize = 50_000;
@@ -124,9 +126,11 @@ impl Coordinator<'_> {
             written: watch::Sender::default(),
         };
         let positions = own.iter().flat_map(|it| it.positions.clone()).collect();
+        let archived = own.as_ref().and_then(|it| it.cuts.last().copied());
+        let archived = archived.unwrap_or_default();
         tokio::select! {
             biased;
-            reason = Box::pin(primary.take_cuts(rounds, positions)) => self.end_series(reason).await,
+            reason = Box::pin(primary.take_cuts(rounds, archived, positions)) => self.end_series(reason).await,
             ended = Box::pin(primary.write_batches(number, own)) => ended,
             never = Box::pin(primary.keep_bases()) => match never {},
         }
@@ -170,8 +174,13 @@ impl Coordinator<'_> {
 }
 
 impl Primary<'_> {
-    /// Takes cuts after the one with these positions. Returns the reason that the series has no more.
-    async fn take_cuts(&self, mut rounds: Rounds<'_>, mut positions: Positions) -> SeriesEnd {
+    /// Takes cuts after `archived`, which has these positions. Returns the reason that the series has no more.
+    async fn take_cuts(
+        &self,
+        mut rounds: Rounds<'_>,
+        archived: Cut,
+        mut positions: Positions,
+    ) -> SeriesEnd {
         let coordinator = self.coordinator;
         let (host, timing) = (coordinator.host, coordinator.timing);
         // An earlier attempt may read a sealed state after a commit index that precedes it.
@@ -195,12 +204,8 @@ impl Primary<'_> {
                     }
                 }
                 Ok(capture) if let Ok(response) = coordinator.timestamp(0).await => {
-                    let elapsed_ms = host.now().saturating_sub(began).as_millis() as u64 + 1;
-                    let mut cut = Cut {
-                        timestamp: response.timestamp,
-                        began_ms: response.time_ms.saturating_sub(elapsed_ms),
-                        ..last.unwrap_or_default()
-                    };
+                    let elapsed = host.now().saturating_sub(began);
+                    let mut cut = next_cut(last.unwrap_or(archived), &response, elapsed);
                     let (mut changes, mut has_gone_back) = (Positions::default(), false);
                     if let Some(capture) = capture {
                         (cut.watermarks, cut.is_sealed) =
@@ -237,6 +242,18 @@ impl Primary<'_> {
     }
 }
 
+/// Returns a cut with the state of `previous`, whose round took `elapsed` and ended with `response`.
+fn next_cut(previous: Cut, response: &ArchiveRecordResponse, elapsed: Duration) -> Cut {
+    let elapsed_ms = elapsed.as_millis() as u64 + 1;
+    Cut {
+        timestamp: response.timestamp,
+        began_ms: response.time_ms.saturating_sub(elapsed_ms),
+        wall_ms: periods::next_wall_ms(previous.wall_ms, response.wall_ms),
+        began_wall_ms: response.wall_ms.saturating_sub(elapsed_ms),
+        ..previous
+    }
+}
+
 /// Returns whether a batch is that of a promotion of the record's history.
 fn closes(batch: &Batch, record: &Record) -> bool {
     // Either side lacks a secret for a moment after the cluster version was raised.
@@ -266,9 +283,10 @@ fn push_cuts(pending: &mut Vec<PendingCut>, cuts: impl IntoIterator<Item = Pendi
 
 /// Makes a primary the standby of its own archive, at the last cut of its switch-over.
 fn become_standby(record: &mut Record, batch: u64, cut: Cut) {
-    let url = record.target.take().unwrap_or_default().url;
+    let mut options = record.target.take().unwrap_or_default();
     record.source = Some(Source {
-        url,
+        url: std::mem::take(&mut options.url),
+        options: Some(options),
         series: record.series,
         fence_secret: std::mem::take(&mut record.fence_secret),
         ..Source::default()

@@ -249,7 +249,8 @@ impl Standby<'_> {
     async fn replay_batches(&self, first: u64, batches: Vec<Batch>) -> Result<(), Error> {
         let (coordinator, until) = (self.coordinator, self.source().until);
         let (mut segments, mut whole, mut cut) = (Vec::new(), first - 1, None);
-        let secret = batches[batches.len() - 1].fence_secret.clone();
+        let newest = &batches[batches.len() - 1];
+        let (secret, options) = (newest.fence_secret.clone(), newest.options.clone());
         for (number, batch) in (first..).zip(batches) {
             let cuts = batch
                 .cuts
@@ -287,7 +288,8 @@ impl Standby<'_> {
         coordinator
             .update(&|it| {
                 (it.batch, it.cut) = (whole, Some(cut));
-                it.source.get_or_insert_default().fence_secret = secret.clone();
+                let source = it.source.get_or_insert_default();
+                (source.fence_secret, source.options) = (secret.clone(), options.clone());
             })
             .await
     }

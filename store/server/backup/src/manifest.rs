@@ -26,8 +26,12 @@ pub fn id(timestamp: u64) -> String {
 
 /// Formats a timestamp as an RFC 3339 time.
 pub fn format_time(timestamp: u64) -> String {
-    let time = UNIX_EPOCH + Duration::from_millis(Timestamp(timestamp).unix_ms());
-    humantime::format_rfc3339_millis(time).to_string()
+    format_ms(Timestamp(timestamp).unix_ms())
+}
+
+/// Formats milliseconds since 1970 as an RFC 3339 time.
+pub fn format_ms(ms: u64) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms)).to_string()
 }
 
 /// Returns all files of a backup.

@@ -28,6 +28,18 @@ pub(crate) fn describe_archive(summary: &ArchiveSummary) -> String {
         ),
         _ => format!("archive {url}: waiting for a base"),
     };
+    for [from, to] in summary
+        .periods_without_cuts_ms
+        .iter()
+        .map(|it| it.map(UtcTime::new))
+    {
+        line += &format!("; no cuts between {from} and {to}");
+    }
+    if let Some(keep_ms) = summary.keep_ms.filter(|_| summary.role == "primary") {
+        line += &format!("; keeps {}", format_duration(keep_ms));
+        let parts = super::describe_parts(summary.with_users, summary.with_settings);
+        line += &parts.map_or_else(String::new, |it| format!(", with {it}"));
+    }
     if summary.gaps > 0 && summary.role == "primary" {
         line += &format!(
             "; {} before that, see `archive status {url}`",

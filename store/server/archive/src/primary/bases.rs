@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use tinykv_backup::Error;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Base, ExportBase, Segment, Span};
+use tinykv_proto::archive::{
+    ArchiveRequest, ArchiveResponse, Base, Cut, ExportBase, Segment, Span,
+};
 
 use super::{Primary, WrittenBatch};
 use crate::catalog::LOGICAL_BITS;
@@ -41,9 +43,15 @@ impl Primary<'_> {
         let catalog = archive.catalog().await?;
         let mut windows = catalog.windows();
         let current = windows.pop_if(|it| it.end >= newest);
-        let from = current.as_ref().map_or(0, |it| it.bases[0].timestamp);
+        let first = match &current {
+            Some(window) => archive.last_cut(window.bases[0].usable).await?,
+            None => Cut::default(),
+        };
         coordinator
-            .update(&|it| (it.restorable_from, it.gaps) = (from, windows.len() as u32))
+            .update(&|it| {
+                (it.restorable_from, it.restorable_from_ms) = (first.timestamp, first.wall_ms);
+                it.gaps = windows.len() as u32;
+            })
             .await?;
         let Some(base) = current.and_then(|mut it| it.bases.pop()) else {
             if !catalog.bases.is_empty() {

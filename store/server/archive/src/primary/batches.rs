@@ -1,17 +1,15 @@
-//! Turns the pending cuts into batches, and trims the journals afterwards.
+//! Decides when the pending cuts become a batch, and trims the journals afterwards.
 
 use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
 use tinykv_backup::Error;
 use tinykv_keys::cluster_version::FENCES_FROM;
-use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, Batch, Cut, ExportChanges, PositionList};
-use tinykv_proto::placement::ArchiveRecordRequest;
+use tinykv_proto::archive::{ArchiveRequest, Batch, PositionList};
 
+use super::append::Tail;
 use super::{PendingCut, Primary, WrittenBatch, push_cuts};
 use crate::Archive;
 use crate::coordinator::Activity;
@@ -23,17 +21,8 @@ const TRIM_BYTES_MIN: u64 = 256 << 10;
 /// The length of a fence's secret, in words of 64 bits.
 const SECRET_WORDS: usize = 4;
 
-/// The end of the archive.
-struct Tail {
-    /// The number of the newest batch, of any series.
-    number: u64,
-    /// Its positions, or none if it is of another series.
-    positions: Positions,
-    /// Its last cut, or the default if it is of another series.
-    cut: Cut,
-    configuration: Option<Bytes>,
-    total_bytes: u64,
-}
+/// The number of periods that placement's record has, for `status`.
+const RECORD_PERIODS_MAX: usize = 9;
 
 impl Primary<'_> {
     /// Writes the batches after `number`. Returns after a sealed one, or if another process has written one.
@@ -42,14 +31,7 @@ impl Primary<'_> {
         number: u64,
         newest: Option<Batch>,
     ) -> Result<(), Error> {
-        let (coordinator, newest) = (self.coordinator, newest.unwrap_or_default());
-        let mut tail = Tail {
-            number,
-            positions: newest.positions.into_iter().collect(),
-            cut: newest.cuts.last().copied().unwrap_or_default(),
-            configuration: newest.configuration,
-            total_bytes: newest.total_bytes,
-        };
+        let (coordinator, mut tail) = (self.coordinator, Tail::new(number, newest));
         let (mut cuts, mut checked_at) = (Vec::new(), Duration::ZERO);
         let (mut trimmed, mut trimmed_bytes, mut trim_at) =
             (Positions::default(), 0, Duration::ZERO);
@@ -83,7 +65,11 @@ impl Primary<'_> {
             (cuts, checked_at) = (Vec::new(), began);
             // The record precedes the trim, so that the loss of this batch is noticed.
             coordinator
-                .update(&|it| (it.batch, it.cut) = (tail.number, Some(cut)))
+                .update(&|it| {
+                    (it.batch, it.cut) = (tail.number, Some(cut));
+                    let first = tail.periods.len().saturating_sub(RECORD_PERIODS_MAX);
+                    it.periods = tail.periods[first..].to_vec();
+                })
                 .await?;
             self.wanted_after.lock().take_if(|it| *it < began);
             self.written.send_replace(WrittenBatch {
@@ -142,112 +128,8 @@ impl Primary<'_> {
         .await
     }
 
-    /// Writes the next batch, and returns whether it continues the archive.
-    async fn append(&self, tail: &mut Tail, cuts: &[PendingCut]) -> Result<bool, Error> {
-        let (coordinator, number) = (self.coordinator, tail.number + 1);
-        let archive = coordinator.open(&self.target.url).await?;
-        archive.place.check_encryption().await?;
-        let mut positions = tail.positions.clone();
-        cuts.iter().for_each(|it| positions.advance(&it.changes));
-        let changes = positions.changes_since(&tail.positions);
-        let export = ExportChanges {
-            batch: number,
-            from: to_list(&tail.positions.changes_since(&positions)).positions,
-            cuts: cuts.iter().map(|it| to_list(&it.changes)).collect(),
-        };
-        let request = ArchiveRequest {
-            spans: changes.spans(),
-            ..coordinator.request(&self.target.url, Step::ExportChanges(export))
-        };
-        let mut segments = Vec::new();
-        coordinator
-            .sweep(Activity::Batch, &request, &mut |it| {
-                segments.extend(it.segments)
-            })
-            .await?;
-        super::bases::check_keys(&archive, &segments)?;
-        // The sort is stable, and regions with one version have no key in common.
-        segments.sort_by_key(|it| {
-            (
-                it.cut,
-                if planted(Mutant::ReplayIgnoresVersion) {
-                    0
-                } else {
-                    it.version
-                },
-            )
-        });
-        if planted(Mutant::TrimBeforeBatch) {
-            self.trim(&changes).await;
-        }
-
-        // The stores note the cut before any batch says that they have (B12).
-        let cut = cuts[cuts.len() - 1].cut;
-        let mut witnesses = Vec::new();
-        if coordinator.cluster_version() >= FENCES_FROM {
-            let stores = self.answered.lock().clone();
-            witnesses = coordinator.gather_witnesses(&stores, cut.timestamp).await;
-        }
-
-        let request = ArchiveRecordRequest {
-            wants_configuration: true,
-            ..ArchiveRecordRequest::default()
-        };
-        let (cluster, record) = (
-            coordinator.host.placement(request).await?,
-            coordinator.record(),
-        );
-        let configuration = cluster
-            .configuration
-            .map(|it| Bytes::from(it.encode_to_vec()));
-        let is_first = tail.positions.iter().len() == 0;
-        let is_full = is_first || number.is_multiple_of(Archive::FULL_BATCH_INTERVAL);
-        let origin = record
-            .origin
-            .filter(|it| is_first && it.is_continued)
-            .and_then(|it| it.cut);
-        let batch = Batch {
-            series: record.series,
-            is_first,
-            is_full,
-            continues: origin.map_or(0, |it| it.timestamp),
-            cluster_version: cluster.cluster_version,
-            cuts: cuts.iter().map(|it| it.cut).collect(),
-            positions: to_list(if is_full { &positions } else { &changes }).positions,
-            configuration: configuration
-                .clone()
-                .filter(|_| is_full || configuration != tail.configuration),
-            total_bytes: tail.total_bytes
-                + segments.iter().map(|it| u64::from(it.len)).sum::<u64>(),
-            segments,
-            fence_secret: record.fence_secret,
-            number,
-            previous: tail.cut.timestamp,
-            witnesses,
-            gap_reason: Some(record.gap_reason)
-                .filter(|_| is_first)
-                .unwrap_or_default(),
-            ..Batch::default()
-        };
-        // After a long stall of this process, the number may be free only because it was pruned.
-        if !archive.append(number, &batch).await?
-            || number > 1 && !archive.has_batch(tail.number).await?
-        {
-            return Ok(false);
-        }
-        coordinator.expect_witnesses(&batch);
-        *tail = Tail {
-            number,
-            positions,
-            cut,
-            configuration,
-            total_bytes: batch.total_bytes,
-        };
-        Ok(true)
-    }
-
     /// Trims the journals, and returns whether that has finished before the next batch is due.
-    async fn trim(&self, positions: &Positions) -> bool {
+    pub(super) async fn trim(&self, positions: &Positions) -> bool {
         let coordinator = self.coordinator;
         let request = ArchiveRequest {
             spans: positions.spans(),
@@ -266,7 +148,7 @@ impl Primary<'_> {
     }
 }
 
-fn to_list(positions: &Positions) -> PositionList {
+pub(super) fn to_list(positions: &Positions) -> PositionList {
     PositionList {
         positions: positions.iter().cloned().collect(),
     }

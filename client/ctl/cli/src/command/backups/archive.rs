@@ -1,44 +1,33 @@
 //! `archive`: starts, stops, shows and verifies the continuous backup.
 
-use std::time::Duration;
+mod lifecycle;
+mod options;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::json;
-use tinykv_archive::{Archive, Findings, orders};
+use tinykv_archive::periods::wall_ms;
+use tinykv_archive::{Archive, Findings, Moment};
 use tinykv_backup::Location;
-use tinykv_backup::manifest::{self, format_time};
+use tinykv_backup::manifest::{self, format_ms};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count};
 use tinykv_console::progress::Progress;
 use tinykv_placement::archive::ArchiveSummary;
-use tinykv_proto::archive::{Inspect, Role, Target};
 
 use super::backup::with_read_protection;
-use super::configuration::Parts;
 use super::orders::Site;
 use super::past;
 use crate::status::describe_archive;
 
-/// The shortest history. A base is written at least this often.
-const KEEP_MIN: Duration = Duration::from_secs(10);
+pub(super) use options::Options;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ArchiveCommand {
     /// Archive every write from now on, or change the options of the archive
-    Start {
-        /// A directory shared by all stores, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH
-        url: String,
-        #[command(flatten)]
-        retention: Retention,
-        #[command(flatten)]
-        parts: Parts,
-        /// Wait until the archive can be restored
-        #[arg(long)]
-        wait: bool,
-    },
-    /// Stop archiving; the files stay
+    Start(lifecycle::Start),
+    /// Archive the last writes, and stop archiving; the files stay
     Stop,
     /// Show the times that can be restored; exit code 1 if something is wrong
     Status {
@@ -58,55 +47,12 @@ pub(crate) enum ArchiveCommand {
     },
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Retention {
-    /// Keep at least this much history, such as 36h or 30d
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = humantime::parse_duration, requires = "url")]
-    keep: Duration,
-}
-
-impl Retention {
-    pub(super) fn target(&self, url: &str, parts: &Parts) -> Result<Target, Failure> {
-        if self.keep < KEEP_MIN {
-            return Err(Failure::Refused(format!(
-                "--keep must be at least {KEEP_MIN:?}"
-            )));
-        }
-        Ok(Target {
-            url: Location::parse_url(url)?,
-            keep_ms: u64::try_from(self.keep.as_millis()).unwrap_or(u64::MAX),
-            with_users: parts.with_users,
-            with_settings: parts.with_settings,
-        })
-    }
-}
-
 impl ArchiveCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let site = Site::connect(global.link());
         match self {
-            ArchiveCommand::Start {
-                url,
-                retention,
-                parts,
-                wait,
-            } => {
-                let (target, site) = (retention.target(&url, &parts)?, site.await?);
-                orders::start(&mut site.record().await?, &target)?;
-                site.prepare_target(&target.url).await?;
-                site.order(&|it| orders::start(it, &target)).await?;
-                site.wait_until(global.timeout, &|it| !wait || it.restorable_from > 0)
-                    .await?;
-                show_status(&site, global).await
-            }
-            ArchiveCommand::Stop => {
-                let site = site.await?;
-                if site.record().await?.revision > 0 {
-                    site.order(&orders::stop).await?;
-                    site.wait_until(global.timeout, &|it| it.is_entered).await?;
-                }
-                show_status(&site, global).await
-            }
+            ArchiveCommand::Start(start) => start.run(global).await,
+            ArchiveCommand::Stop => lifecycle::stop(&site.await?, global).await,
             ArchiveCommand::Status { url: None } => show_status(&site.await?, global).await,
             ArchiveCommand::Status { url: Some(url) } => {
                 show_periods(&Archive::open(Location::open(&url)?).await?, global).await
@@ -115,7 +61,9 @@ impl ArchiveCommand {
                 let archive = Archive::open(Location::open(&url)?).await?;
                 with_read_protection(&archive.place, verify(&archive, global)).await
             }
-            ArchiveCommand::SwitchOver { yes } => switch_over(&site.await?, yes, global).await,
+            ArchiveCommand::SwitchOver { yes } => {
+                lifecycle::switch_over(&site.await?, yes, global).await
+            }
         }
     }
 }
@@ -123,8 +71,8 @@ impl ArchiveCommand {
 /// Shows the state of the cluster's archive or standby, and fails if it has a problem.
 pub(super) async fn show_status(site: &Site, global: &Global) -> Result<(), Failure> {
     let state = site.state().await?;
-    let Some(summary) = ArchiveSummary::new(&state.record.unwrap_or_default(), state.time_ms)
-    else {
+    let (record, wall_ms) = (state.record.unwrap_or_default(), state.wall_ms);
+    let Some(summary) = ArchiveSummary::new(&record, state.time_ms, wall_ms) else {
         global.show(
             &json!({"role": "primary", "url": null}),
             "this cluster is a primary without an archive",
@@ -138,36 +86,32 @@ pub(super) async fn show_status(site: &Site, global: &Global) -> Result<(), Fail
 }
 
 async fn show_periods(archive: &Archive, global: &Global) -> Result<(), Failure> {
-    let mut periods = Vec::new();
+    let (mut lines, mut restorable, mut without_cuts) = (Vec::new(), Vec::new(), Vec::new());
     for window in archive.catalog().await?.windows() {
-        periods.push(
-            [
-                window.bases[0].timestamp,
-                archive.last_cut(window.end).await?.timestamp,
-            ]
-            .map(format_time),
-        );
+        let mut previous_ms = None;
+        for period in archive.periods(&window).await? {
+            let [from, to] = [period.from_ms, period.to_ms].map(format_ms);
+            match previous_ms.replace(period.to_ms) {
+                Some(ms) if ms <= period.from_ms => {
+                    lines.push(format!("no cuts between {} and {from}", format_ms(ms)));
+                    without_cuts.push(json!({"from": format_ms(ms), "to": from}));
+                }
+                Some(_) => lines.push(
+                    "the clock was set back; times that repeat need cut:N, which `restore` names"
+                        .to_owned(),
+                ),
+                None => {}
+            }
+            lines.push(format!("restorable from {from} to {to}"));
+            restorable.push(json!({"from": from, "to": to}));
+        }
     }
-    if periods.is_empty() {
-        return Err(Failure::Refused(format!(
-            "{} has no complete base",
-            archive.place.url()
-        )));
+    let url = archive.place.url();
+    if restorable.is_empty() {
+        return Err(Failure::Refused(format!("{url} has no complete base")));
     }
-    let lines = Vec::from_iter(
-        periods
-            .iter()
-            .map(|[from, to]| format!("restorable from {from} to {to}")),
-    );
-    let periods = Vec::from_iter(
-        periods
-            .iter()
-            .map(|[from, to]| json!({"from": from, "to": to})),
-    );
-    global.show(
-        &json!({"url": archive.place.url(), "periods": periods}),
-        &lines.join("\n"),
-    );
+    let outcome = json!({"url": url, "periods": restorable, "periods_without_cuts": without_cuts});
+    global.show(&outcome, &lines.join("\n"));
     Ok(())
 }
 
@@ -177,7 +121,7 @@ async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
     bar.into_inner().finish();
     let Findings { damage, new_series } = findings?;
     for (cut, reason) in &new_series {
-        let time = format_time(cut.timestamp);
+        let time = format_ms(wall_ms(cut));
         let separator = if reason.is_empty() { "" } else { ": " };
         output::print_note(&format!("a gap ends at {time}{separator}{reason}"));
     }
@@ -200,15 +144,10 @@ async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
         Failure::Refused(format!("cannot create a temporary directory: {error}"))
     })?;
     let place = Location::open(&dir.path().to_string_lossy())?;
-    let backup = Box::pin(past::back_up(
-        archive,
-        archive.find(None).await?,
-        Bytes::new(),
-        &place,
-    ))
-    .await?;
+    let point = past::find(archive, Moment::Latest).await?;
+    let backup = Box::pin(past::back_up(archive, point, Bytes::new(), &place)).await?;
     let (time, keys) = (
-        format_time(backup.timestamp),
+        format_ms(wall_ms(&point.cut)),
         manifest::files(&backup).map(|it| it.keys).sum(),
     );
     global.show(
@@ -217,42 +156,6 @@ async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
             "all files are whole, and the state of {time} restores with {}",
             format_count(keys, "key")
         ),
-    );
-    Ok(())
-}
-
-async fn switch_over(site: &Site, is_confirmed: bool, global: &Global) -> Result<(), Failure> {
-    let mut record = site.record().await?;
-    orders::switch_over(&mut record)?;
-    if !is_confirmed {
-        return Err(Failure::Refused(
-            "this cluster would refuse all clients: confirm it with --yes".to_owned(),
-        ));
-    }
-    if let Some(target) = record.target {
-        site.inspect(
-            &target.url,
-            Inspect {
-                writes: true,
-                ..Inspect::default()
-            },
-        )
-        .await?;
-    }
-    site.order(&orders::switch_over).await?;
-    if site
-        .wait_until(global.timeout, &|it| it.role() != Role::SwitchingOver)
-        .await?
-        .role()
-        != Role::Standby
-    {
-        return Err(Failure::Refused(
-            "a cluster was promoted before the last writes were archived".to_owned(),
-        ));
-    }
-    global.show(
-        &json!({"role": "standby"}),
-        "all writes are archived, and this cluster is a standby: promote the other one",
     );
     Ok(())
 }

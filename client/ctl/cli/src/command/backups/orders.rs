@@ -9,7 +9,7 @@ use tinykv_console::failure::Failure;
 use tinykv_console::output;
 use tinykv_keys::cluster_version::ARCHIVES_FROM;
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Inspect, Record};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Batch, Inspect, Record};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -141,8 +141,12 @@ impl Site {
         let _a_silent_store_learns_it_later = timeout(ROLE_WAIT_MAX, waiting).await;
     }
 
-    /// Creates or opens the archive that this cluster is to write, and returns its number of batches.
-    pub(super) async fn prepare_target(&self, url: &str) -> Result<usize, Error> {
+    /// Creates or opens the archive that this cluster is to write, and returns it with its newest batch.
+    /// A damaged batch is returned as an empty one.
+    pub(super) async fn prepare_target(
+        &self,
+        url: &str,
+    ) -> Result<(Archive, Option<Batch>), Error> {
         let key_id = Keys::from_environment()?.first_id();
         self.inspect(
             url,
@@ -155,17 +159,15 @@ impl Site {
         )
         .await?;
         let archive = Archive::open(Location::open(url)?).await?;
-        let numbers = archive.batch_numbers(0).await?;
-        if let Some(newest) = numbers.last()
-            && archive
-                .find_batch(*newest)
-                .await?
-                .is_some_and(|it| it.closed_by != 0 || it.cuts.iter().any(|cut| cut.is_sealed))
-        {
+        let Some(number) = archive.batch_numbers(0).await?.pop() else {
+            return Ok((archive, None));
+        };
+        let newest = archive.find_batch(number).await?.unwrap_or_default();
+        if newest.closed_by != 0 || newest.cuts.iter().any(|cut| cut.is_sealed) {
             return Err(Error::Refused(format!(
                 "{url} has ended with a promotion or a switch-over: give a new directory"
             )));
         }
-        Ok(numbers.len())
+        Ok((archive, Some(newest)))
     }
 }

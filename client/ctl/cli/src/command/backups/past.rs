@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use tinykv_archive::{Archive, RestorePoint, orders};
-use tinykv_backup::{Location, manifest};
-use tinykv_client::Timestamp;
+use tinykv_archive::periods::wall_ms;
+use tinykv_archive::{Archive, Moment, RestorePoint, Timing, orders};
+use tinykv_backup::{Error, Location, manifest};
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::output;
@@ -27,9 +27,9 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(180);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A time in milliseconds since 1970, or `None` for the newest cut.
+/// The argument that selects a cut.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PastTime(pub(super) Option<u64>);
+pub(super) struct PastTime(pub(super) Moment);
 
 impl FromStr for PastTime {
     type Err = String;
@@ -38,20 +38,28 @@ impl FromStr for PastTime {
         let age = text
             .strip_suffix("ago")
             .and_then(|it| humantime::parse_duration(it.trim_end_matches(['-', ' '])).ok());
-        Ok(PastTime(match age {
-            _ if text == "latest" => None,
-            Some(age) => Some(
-                UtcTime::now()
-                    .ms
-                    .saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-            ),
-            None => Some(
-                UtcTime::parse(text)
-                    .map_err(|it| format!("{it}, or give 10m-ago or latest"))?
-                    .ms,
-            ),
+        let cut = text.strip_prefix("cut:").and_then(|it| it.parse().ok());
+        Ok(PastTime(match (age, cut) {
+            _ if text == "latest" => Moment::Latest,
+            (_, Some(timestamp)) => Moment::Cut(timestamp),
+            (Some(age), _) => {
+                let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                Moment::WallMs(UtcTime::now().ms.saturating_sub(age_ms))
+            }
+            (None, None) => {
+                let time = UtcTime::parse(text);
+                Moment::WallMs(
+                    time.map_err(|it| format!("{it}, or give 10m-ago or latest"))?
+                        .ms,
+                )
+            }
         }))
     }
+}
+
+/// Finds a cut, with the limits of real clusters.
+pub(super) async fn find(archive: &Archive, moment: Moment) -> Result<RestorePoint, Error> {
+    archive.find(moment, &Timing::STANDARD).await
 }
 
 /// Writes a backup to `place` that has at least the keys with `prefix`, and returns it under the cut's time.
@@ -63,7 +71,7 @@ pub(super) async fn back_up(
 ) -> Result<Manifest, Failure> {
     output::print_note(&format!(
         "rebuilding the state of {} in a temporary cluster",
-        manifest::format_time(point.cut.timestamp)
+        manifest::format_ms(wall_ms(&point.cut))
     ));
     let work = async |link: Link| {
         let site = Site::connect(link).await?;
@@ -155,7 +163,7 @@ async fn load(
         }
         let failure = Failure::Refused(record.error);
         // The standby marks damage, which changes the restorable times.
-        match archive.find(Some(Timestamp(until).unix_ms())).await {
+        match find(archive, Moment::Cut(until)).await {
             Err(error) => break Err(failure.with_line(&error.to_string())),
             Ok(other) if other.base != base => {
                 break Err(failure.with_line("the same command now uses another base"));
@@ -175,10 +183,16 @@ mod tests {
     #[test]
     fn a_time_is_absolute_relative_or_latest() {
         let parse = |text: &str| text.parse::<PastTime>().map(|it| it.0);
-        assert_eq!(parse("latest"), Ok(None));
-        assert_eq!(parse("1970-01-01 02:00:07+02:00"), Ok(Some(7_000)));
+        assert_eq!(parse("latest"), Ok(Moment::Latest));
+        assert_eq!(parse("cut:7"), Ok(Moment::Cut(7)));
+        assert_eq!(
+            parse("1970-01-01 02:00:07+02:00"),
+            Ok(Moment::WallMs(7_000))
+        );
         for text in ["10m-ago", "10 minutes ago"] {
-            let at = parse(text).expect("valid").expect("a time");
+            let Ok(Moment::WallMs(at)) = parse(text) else {
+                panic!("{text} is a time")
+            };
             assert!((600_000..660_000).contains(&(UtcTime::now().ms - at)));
         }
         assert!(

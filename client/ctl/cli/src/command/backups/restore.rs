@@ -1,7 +1,8 @@
 //! `restore`: verifies all files and counts the keys it would overwrite before it writes anything.
 
 use serde_json::json;
-use tinykv_archive::Archive;
+use tinykv_archive::periods::wall_ms;
+use tinykv_archive::{Archive, Moment};
 use tinykv_backup::{Cluster, Location, Pass, Restore, manifest};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
@@ -50,7 +51,7 @@ impl RestoreCommand {
             global.parse_key(self.to.as_ref().unwrap_or(&self.prefix))?,
         );
         let cluster = Cluster::new(global.link());
-        let restore_from = async |place: &Location, manifest: &Manifest| {
+        let restore_from = async |place: &Location, manifest: &Manifest, time: Option<String>| {
             let restore = Restore {
                 cluster: &cluster,
                 place,
@@ -58,11 +59,11 @@ impl RestoreCommand {
                 prefix: prefix.clone(),
                 new_prefix,
             };
-            Box::pin(self.restore(&restore, global)).await
+            Box::pin(self.restore(&restore, time, global)).await
         };
-        let Some(PastTime(at_ms)) = self.at else {
+        let Some(PastTime(moment)) = self.at else {
             let (place, backup) = self.backup.open().await?;
-            return with_read_protection(&place, restore_from(&place, &backup)).await;
+            return with_read_protection(&place, restore_from(&place, &backup, None)).await;
         };
         // A wrong address must not show only after the long part.
         cluster.link().leader().await?;
@@ -70,18 +71,20 @@ impl RestoreCommand {
         let folder = format!("restores/{:016x}", tinykv_backup::random_id());
         let place = Location::open(&format!("{}/{folder}", archive.place.url()))?;
         let restored = with_read_protection(&archive.place, async {
-            let backup = Box::pin(past::back_up(
-                &archive,
-                archive.find(at_ms).await?,
-                prefix.clone(),
-                &place,
-            ))
-            .await;
-            restore_from(
-                &place,
-                &backup.map_err(|it| it.with_line("nothing was restored"))?,
-            )
-            .await
+            let point = past::find(&archive, moment).await?;
+            let backup = Box::pin(past::back_up(&archive, point, prefix.clone(), &place)).await;
+            let backup = backup.map_err(|it| it.with_line("nothing was restored"))?;
+            let time = manifest::format_ms(wall_ms(&point.cut));
+            // `10m-ago` and `latest` would select another cut.
+            let advice = match moment {
+                Moment::Cut(_) => "the same command selects this state again".to_owned(),
+                _ => format!("to select this state again, give --at {time}"),
+            };
+            let restored = restore_from(&place, &backup, Some(time)).await;
+            if self.dry_run && restored.is_ok() {
+                output::print_note(&advice);
+            }
+            restored.map_err(|it| it.with_line(&advice))
         })
         .await;
         if let Err(error) = archive.place.delete_folder(&folder).await {
@@ -90,16 +93,16 @@ impl RestoreCommand {
         restored
     }
 
-    async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
+    /// `time` is that of the cut from which the backup was made, if it is from an archive.
+    async fn restore(
+        &self,
+        restore: &Restore<'_>,
+        time: Option<String>,
+        global: &Global,
+    ) -> Result<(), Failure> {
         let id = manifest::id(restore.manifest.timestamp);
-        let (subject, hint) = match self.at {
-            Some(_) => (
-                format!(
-                    "the state of {}",
-                    manifest::format_time(restore.manifest.timestamp)
-                ),
-                "try an earlier time",
-            ),
+        let (subject, hint) = match &time {
+            Some(time) => (format!("the state of {time}"), "try an earlier time"),
             None => (format!("backup {id}"), "`backup show` lists its ranges"),
         };
         let configuration = self.parts.plan(restore.manifest, global).await?;
@@ -137,7 +140,7 @@ impl RestoreCommand {
         let plan = [&[plan], &configuration.changes[..]].concat().join("\n");
         let outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
-            "missing": missing, "removed": removed,
+            "missing": missing, "removed": removed, "time": time,
             "expired": expired, "dry_run": self.dry_run, "configuration_changes": configuration.changes,
         });
         if self.dry_run {

@@ -1,18 +1,18 @@
 //! `standby`: makes a cluster follow an archive, and promotes it.
 
 use serde_json::json;
-use tinykv_archive::{Archive, orders};
+use tinykv_archive::{Archive, Moment, orders};
 use tinykv_backup::{Error, Location};
-use tinykv_client::Timestamp;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_console::output;
+use tinykv_console::output::{self, format_size};
 use tinykv_keys::cluster_version::FENCES_FROM;
+use tinykv_placement::archive::began_wall_ms;
 use tinykv_proto::archive::{Inspect, Origin, Promotion, Record, Role, Source};
 use tinykv_proto::backup::Manifest;
 use tinykv_records::UtcTime;
 
-use super::archive::{Retention, show_status};
+use super::archive::{Options, show_status};
 use super::configuration::{ConfigurationPlan, Parts};
 use super::orders::Site;
 use super::past::{self, PastTime};
@@ -54,13 +54,7 @@ pub(crate) struct Promote {
     #[arg(long = "archive", value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
-    retention: Retention,
-    /// Apply the archive's users and roles, and include them in the new archive
-    #[arg(long)]
-    with_users: bool,
-    /// Apply the archive's settings, and include them in the new archive
-    #[arg(long)]
-    with_settings: bool,
+    options: Options,
     /// Promote even if the archive is lost or has a gap; also reopens a former primary
     #[arg(long)]
     force: bool,
@@ -103,9 +97,8 @@ impl Follow {
                 },
             )
             .await?;
-        let at_ms = self.until.and_then(|it| it.0);
-        if self.until.is_some() {
-            goal = archive.find(at_ms).await?.cut;
+        if let Some(PastTime(moment)) = self.until {
+            goal = past::find(&archive, moment).await?.cut;
         }
         let until = self.until.map_or(0, |_| goal.timestamp);
         match &record.source {
@@ -127,10 +120,7 @@ impl Follow {
                     )
                     .into());
                 }
-                let base = archive
-                    .find(self.until.map(|_| Timestamp(until).unix_ms()))
-                    .await?
-                    .base;
+                let base = past::find(&archive, end_of_replay(until)).await?.base;
                 site.order(&|it| {
                     orders::load(it, url, base, until, &[]);
                     Ok(())
@@ -143,6 +133,13 @@ impl Follow {
                 && (!self.wait || it.cut.is_some_and(|cut| cut.timestamp >= goal.timestamp))
         };
         site.wait_until(global.timeout, &is_done).await.map(drop)
+    }
+}
+
+fn end_of_replay(until: u64) -> Moment {
+    match until {
+        0 => Moment::Latest,
+        timestamp => Moment::Cut(timestamp),
     }
 }
 
@@ -165,17 +162,18 @@ fn set_until(record: &mut Record, until: u64) -> Result<(), Error> {
 
 async fn reload(site: &Site, is_confirmed: bool) -> Result<(), Error> {
     let Source { url, until, .. } = site.record().await?.source.ok_or_else(not_a_standby)?;
-    let at_ms = (until != 0).then(|| Timestamp(until).unix_ms());
-    let base = Archive::open(Location::open(&url)?)
-        .await?
-        .find(at_ms)
-        .await?
-        .base;
+    let archive = Archive::open(Location::open(&url)?).await?;
+    let base = past::find(&archive, end_of_replay(until)).await?.base;
+    let effect = format!(
+        "the standby's data, so that it cannot be promoted until it has loaded {}",
+        format_size(base.bytes)
+    );
     if !is_confirmed {
-        return Err(refusal(
-            "this would remove the standby's data, and load it again: confirm it with --yes",
-        ));
+        return Err(refusal(&format!(
+            "this would remove {effect}; a new cluster can follow instead: confirm it with --yes"
+        )));
     }
+    output::print_note(&format!("this removes {effect}"));
     site.order(&|it| {
         it.source
             .as_ref()
@@ -209,20 +207,22 @@ async fn cancel(site: &Site, global: &Global) -> Result<(), Failure> {
 impl Promote {
     async fn run(self, site: &Site, global: &Global) -> Result<(), Failure> {
         let parts = Parts {
-            with_users: self.with_users,
-            with_settings: self.with_settings,
+            with_users: self.options.with_users,
+            with_settings: self.options.with_settings,
         };
+        let mut record = site.record().await?;
+        let earlier = record.source.as_ref().and_then(|it| it.options.as_ref());
+        let earlier = earlier.or(record.target.as_ref());
         let target = self
             .url
             .as_ref()
-            .map(|url| self.retention.target(url, &parts))
-            .transpose()?;
+            .map(|url| self.options.target(url, earlier));
+        let target = target.transpose()?;
         let promotion = if self.force {
             Promotion::Forced
         } else {
             Promotion::Requested
         };
-        let mut record = site.record().await?;
         if record.role() == Role::Standby && !record.error.is_empty() && !self.force {
             return Err(refusal(&format!(
                 "{}\n--force promotes the standby with the data that it has",
@@ -251,7 +251,7 @@ impl Promote {
             .into());
         }
         if let Some(target) = &target
-            && site.prepare_target(&target.url).await? > 0
+            && site.prepare_target(&target.url).await?.1.is_some()
         {
             return Err(refusal(&format!("{} is in use: give a new directory", target.url)).into());
         }
@@ -291,7 +291,7 @@ async fn plan_configuration(
             .await?
             .pop()
             .unwrap_or(record.batch),
-        until => archive.find(Some(Timestamp(until).unix_ms())).await?.batch,
+        until => past::find(&archive, Moment::Cut(until)).await?.batch,
     };
     let saved = Manifest {
         configuration: past::configuration(&archive, batch).await?,
@@ -308,7 +308,7 @@ fn show_origin(origin: Option<Origin>, global: &Global) {
         );
     };
     let (time, is_complete) = (
-        UtcTime::new(cut.began_ms).to_string(),
+        UtcTime::new(began_wall_ms(&cut)).to_string(),
         cut.is_sealed && origin.has_fenced && !origin.is_torn,
     );
     let loss = match (origin.is_torn, is_complete) {
@@ -322,7 +322,7 @@ fn show_origin(origin: Option<Origin>, global: &Global) {
         "; the old cluster may still accept writes"
     };
     let outcome = json!({
-        "role": "primary", "time": time, "time_ms": cut.began_ms, "is_complete": is_complete,
+        "role": "primary", "time": time, "time_ms": began_wall_ms(&cut), "is_complete": is_complete,
         "is_torn": origin.is_torn, "has_fenced": origin.has_fenced,
     });
     global.show(&outcome, &format!("promoted at {time}; {loss}{primary}"));

@@ -1,0 +1,55 @@
+//! The options of an archive. One that is not given keeps its value.
+
+use std::time::Duration;
+
+use tinykv_backup::Location;
+use tinykv_console::failure::Failure;
+use tinykv_proto::archive::Target;
+
+/// The shortest history.
+const KEEP_MIN: Duration = Duration::from_secs(10);
+
+/// The history of a new archive.
+const KEEP_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Keep at least this much history, such as 36h or 30d [default: as before, at first 7d]
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url")]
+    keep: Option<Duration>,
+    /// Include users with their password hashes, roles, and whether authentication is enabled
+    /// [default: as before, at first included]
+    #[arg(long, conflicts_with = "without_users")]
+    pub(crate) with_users: bool,
+    /// Leave the users out
+    #[arg(long)]
+    pub(crate) without_users: bool,
+    /// Include the cluster's settings, placement rules and kept prefixes [default: as before, at first
+    /// included]
+    #[arg(long, conflicts_with = "without_settings")]
+    pub(crate) with_settings: bool,
+    /// Leave the settings out
+    #[arg(long)]
+    pub(crate) without_settings: bool,
+}
+
+impl Options {
+    /// Returns the target at `url`, with the options of `earlier` where none is given.
+    pub(crate) fn target(&self, url: &str, earlier: Option<&Target>) -> Result<Target, Failure> {
+        if self.keep.is_some_and(|it| it < KEEP_MIN) {
+            return Err(Failure::Refused(format!(
+                "--keep must be at least {KEEP_MIN:?}"
+            )));
+        }
+        let to_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let keep_ms = self.keep.map(to_ms).or(earlier.map(|it| it.keep_ms));
+        let had_users = earlier.is_none_or(|it| it.with_users);
+        let had_settings = earlier.is_none_or(|it| it.with_settings);
+        Ok(Target {
+            url: Location::parse_url(url)?,
+            keep_ms: keep_ms.unwrap_or(to_ms(KEEP_DEFAULT)),
+            with_users: self.with_users || had_users && !self.without_users,
+            with_settings: self.with_settings || had_settings && !self.without_settings,
+        })
+    }
+}
