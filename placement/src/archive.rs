@@ -75,6 +75,7 @@ impl ArchiveSummary {
         let error = match record.role() {
             Role::Fenced => "a standby was promoted, so this cluster refuses clients",
             _ if !record.error.is_empty() => &record.error,
+            _ if let Some(source) = source.filter(|it| !it.obstacle.is_empty()) => &source.obstacle,
             _ if source.is_some_and(|it| it.has_primary_left) => {
                 "the primary has stopped writing this archive"
             }

@@ -7,6 +7,7 @@
 //! leader returns UNAVAILABLE.
 
 mod access;
+mod adoption;
 mod archive;
 mod audit;
 mod backups;

@@ -13,6 +13,7 @@
 //! - Routes do not overlap, and an epoch never decreases (M1, M8).
 
 mod access;
+mod adoption;
 mod archive;
 mod backups;
 mod command;
@@ -48,6 +49,7 @@ use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
+pub(crate) use adoption::{Adoption, Caller};
 pub use archive::ArchiveRow;
 pub use backups::Backups;
 pub use command::Command;
@@ -107,6 +109,8 @@ pub struct State {
     policy: Arc<Policy>,
     backups: Backups,
     archive: ArchiveRow,
+    /// On a standby, its primary's encoded users and settings. Empty otherwise.
+    primary_configuration: Bytes,
     /// The members of the placement group, including invited ones.
     members: BTreeMap<PeerId, MemberRecord>,
     /// Removed members, whose ids can never rejoin (D9). Their records are kept because they must
@@ -140,6 +144,7 @@ impl Default for State {
             policy: Arc::default(),
             backups: Backups::default(),
             archive: ArchiveRow::default(),
+            primary_configuration: Bytes::new(),
             members: BTreeMap::new(),
             removed_members: BTreeMap::new(),
             routes: Routes::default(),
@@ -330,6 +335,9 @@ impl State {
                 now_ms,
             } => self.hold_history(name, at, (until_ms, now_ms), changes),
             Command::SetArchive(row) => Ok(self.set_archive(row, changes)),
+            Command::SetPrimaryConfiguration { revision, encoded } => {
+                Ok(self.set_primary_configuration(revision, encoded, changes))
+            }
             Command::SetBackups(backups) => Ok(self.set_backups(backups, changes)),
             Command::SetPolicy(policy) => self.set_policy(policy, changes),
             Command::UpdateRegions { regions } => self.update_regions(regions, changes),

@@ -1,7 +1,10 @@
 //! The RPC through which operators and the coordinator share the record of an archive or standby.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use prost::Message;
-use tinykv_keys::cluster_version::ARCHIVES_FROM;
+use tinykv_keys::cluster_version::{ARCHIVES_FROM, FENCES_FROM};
 use tinykv_process::security::Session;
 use tinykv_proto::archive::{Promotion, Record, Role};
 use tinykv_proto::metapb;
@@ -13,12 +16,14 @@ use super::{Service, unavailable};
 use crate::archive::record;
 use crate::collection::physical_ms;
 use crate::convert::rows_to_proto;
+use crate::leadership::Leadership;
 use crate::state::{ArchiveRow, Command, State};
 
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum distance by which timestamps skip ahead. Locks do not expire until the clock has caught up.
-const SKIP_MS_MAX: u64 = 24 * 3_600_000;
+/// Maximum distance by which timestamps skip ahead, unless a promotion is forced. Locks do not expire until
+/// the clock has caught up.
+pub(super) const SKIP_MS_MAX: u64 = 24 * 3_600_000;
 
 impl Service {
     pub(super) async fn change_archive(
@@ -31,25 +36,32 @@ impl Service {
         );
         let leadership = self.require_leadership().await?;
         let header = Some(self.operator_header(request.header.as_ref())?);
-        if let Some(session) = session.as_ref().filter(|_| request.wants_configuration) {
+        let is_from_coordinator =
+            request.wants_configuration || request.primary_configuration.is_some();
+        if let Some(session) = session.as_ref().filter(|_| is_from_coordinator) {
             // Users' exports of password hashes go through the call that is audited.
             session.check_process()?;
         }
+        if let Some(encoded) = request.primary_configuration {
+            self.store_configuration(request.revision, encoded).await?;
+        }
         if let Some(next) = request.record {
-            self.replace_archive(&next, session).await?;
+            self.replace_archive(&next, session.clone()).await?;
         }
-        let mut timestamp = 0;
-        if let Some(above_ms) = request.timestamp_above.map(physical_ms) {
-            if above_ms > self.group().time_ms() + SKIP_MS_MAX {
-                return Err(Status::failed_precondition(
-                    "placement's clock is more than a day behind the archive's",
-                ));
-            }
-            leadership.oracle.lock().skip_past(above_ms);
-            // This timestamp serves no transaction, so it does not keep the safe point moving.
-            let allocated = self.leader_loop().allocate_timestamps(&leadership, 1).await;
-            timestamp = allocated.map_err(|error| unavailable(&error))?.version();
+        let mut plan = None;
+        if let Some(choices) = &request.adoption {
+            let _turn = self.shared.revision_lock.lock().await;
+            let planned = self.plan_adoption(&leadership, choices, session.as_ref())?;
+            plan = Some(if request.adopts {
+                self.adopt(planned, session).await?
+            } else {
+                planned.plan
+            });
         }
+        let timestamp = match request.timestamp_above {
+            Some(above) => self.timestamp_above(&leadership, above).await?,
+            None => 0,
+        };
         let time_ms = self.group().time_ms();
         let state = self.group().state().read();
         let stores = state.present_stores().map(|id| metapb::Store {
@@ -67,7 +79,43 @@ impl Service {
             cluster_version: state.cluster_version(),
             safe_point: state.history().safe_point,
             stores: stores.collect(),
+            plan,
         })
+    }
+
+    async fn timestamp_above(
+        &self,
+        leadership: &Arc<Leadership>,
+        above: u64,
+    ) -> Result<u64, Status> {
+        // The clock was checked before the promotion, which could not be undone now.
+        let is_promoted = || {
+            let origin = record(&self.group().state().read()).origin;
+            origin
+                .and_then(|it| it.cut)
+                .is_some_and(|it| above <= it.timestamp)
+        };
+        if physical_ms(above) > self.group().time_ms() + SKIP_MS_MAX && !is_promoted() {
+            return Err(Status::failed_precondition(
+                "placement's clock is more than a day behind the archive's",
+            ));
+        }
+        leadership.oracle.lock().skip_past(physical_ms(above));
+        // This timestamp serves no transaction, so it does not keep the safe point moving.
+        let allocated = self.leader_loop().allocate_timestamps(leadership, 1).await;
+        Ok(allocated.map_err(|error| unavailable(&error))?.version())
+    }
+
+    async fn store_configuration(&self, revision: u64, encoded: Bytes) -> Result<(), Status> {
+        let is_due = {
+            let state = self.group().state().read();
+            state.cluster_version() >= FENCES_FROM && *state.primary_configuration() != encoded
+        };
+        if is_due {
+            let command = Command::SetPrimaryConfiguration { revision, encoded };
+            self.execute(&command).await?;
+        }
+        Ok(())
     }
 
     /// Records that a store has found the fence with this secret, so that the other stores stop too. It
@@ -156,5 +204,9 @@ fn configuration(state: &State) -> Configuration {
     let [mut users, mut settings] = state.configuration_rows().map(rows_to_proto);
     users.retain(|_| target.with_users);
     settings.retain(|_| target.with_settings);
-    Configuration { users, settings }
+    Configuration {
+        users,
+        settings,
+        requires_authentication: state.policy().is_enabled,
+    }
 }

@@ -29,7 +29,11 @@ impl Service {
         settings.retain(|_| request.with_settings);
         Ok(ExportConfigurationResponse {
             header,
-            configuration: Some(Configuration { users, settings }),
+            configuration: Some(Configuration {
+                users,
+                settings,
+                requires_authentication: false,
+            }),
         })
     }
 
@@ -85,7 +89,7 @@ impl Service {
 }
 
 /// Decodes one part of a configuration, or returns `None` if it is not included.
-fn decode(rows: &[StateRow]) -> Result<Option<State>, Status> {
+pub(super) fn decode(rows: &[StateRow]) -> Result<Option<State>, Status> {
     let state = (!rows.is_empty()).then(|| state_from_rows(rows));
     state.transpose().map_err(|error| {
         Status::invalid_argument(format!("the backup needs a newer release: {}", error.cause))

@@ -20,6 +20,25 @@ impl Service {
     }
 }
 
+/// Like [`try_command`], but a refusal leaves the state and the view unchanged.
+pub(super) fn try_or_skip(
+    command: &Command,
+    state: &mut State,
+    view: &mut ClusterModel,
+    now: Duration,
+) -> Result<(), Refusal> {
+    if subject(command).is_none() {
+        return match state.apply(command.clone(), &mut Vec::new()) {
+            Reply::Refused(refusal) => Err(refusal),
+            _ => Ok(()),
+        };
+    }
+    let (mut next_state, mut next_view) = (state.clone(), view.clone());
+    try_command(command, &mut next_state, &mut next_view, now)?;
+    (*state, *view) = (next_state, next_view);
+    Ok(())
+}
+
 /// Applies a command to copies of the state and the view.
 pub(super) fn try_command(
     command: &Command,

@@ -47,6 +47,28 @@ impl State {
             changes.push(RowChange::put_archive(&row));
             self.archive = row;
         }
+        if !self.archive.is_closed {
+            self.set_primary_configuration(self.archive.revision, Bytes::new(), changes);
+        }
+        Reply::Done
+    }
+
+    /// Returns the encoded users and settings of a standby's primary.
+    pub(crate) fn primary_configuration(&self) -> &Bytes {
+        &self.primary_configuration
+    }
+
+    /// The revision keeps a coordinator that has stalled from bringing back older users.
+    pub(super) fn set_primary_configuration(
+        &mut self,
+        revision: u64,
+        encoded: Bytes,
+        changes: &mut Vec<RowChange>,
+    ) -> Reply {
+        if revision == self.archive.revision && encoded != self.primary_configuration {
+            changes.push(RowChange::put_primary_configuration(&encoded));
+            self.primary_configuration = encoded;
+        }
         Reply::Done
     }
 }

@@ -189,6 +189,13 @@ pub enum Command {
     SetBackups(Backups),
     /// Replaces the record of the archive, if this is its next revision. Needs cluster version 8.
     SetArchive(ArchiveRow),
+    /// Stores the users and settings of a standby's primary. Needs cluster version 9.
+    SetPrimaryConfiguration {
+        /// The revision that the record of the archive must have.
+        revision: u64,
+        /// An encoded `tinykv.placement.Configuration`.
+        encoded: Bytes,
+    },
     /// Replaces the settings.
     ChangeSettings(Settings),
     /// Changes one setting.
@@ -287,6 +294,10 @@ impl Command {
             }
             Command::SetBackups(backups) => backups.encode(&mut out),
             Command::SetArchive(row) => row.encode(&mut out),
+            Command::SetPrimaryConfiguration { revision, encoded } => {
+                out.u64(*revision);
+                out.bytes(encoded);
+            }
             Command::SetPolicy(policy) => out.bytes(policy.encode()),
             Command::ChangeSettings(settings) => settings.encode(&mut out),
             Command::ChangeSetting { name, value } => {
@@ -298,6 +309,7 @@ impl Command {
     }
 
     /// Decodes a log entry. Any input yields a command or an error, never a panic.
+    #[expect(clippy::too_many_lines, reason = "one flat match over all commands")]
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut from = Decoder::new(bytes, VERSION, "command")?;
         let command = match from.u8()? {
@@ -381,6 +393,10 @@ impl Command {
             26 => Command::SetPolicy(decode_policy(&mut from)?),
             27 => Command::SetBackups(Backups::decode(&mut from)?),
             32 => Command::SetArchive(ArchiveRow::decode(&mut from)?),
+            33 => Command::SetPrimaryConfiguration {
+                revision: from.u64()?,
+                encoded: from.bytes()?,
+            },
             28 => Command::RecordClockLag {
                 lag_ms: from.u64()?,
                 time_ms: from.u64()?,
@@ -436,6 +452,7 @@ impl Command {
             Command::RemoveRule { .. } => 30,
             Command::BeginLeadership { .. } => 31,
             Command::SetArchive(_) => 32,
+            Command::SetPrimaryConfiguration { .. } => 33,
         }
     }
 }

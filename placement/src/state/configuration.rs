@@ -56,6 +56,7 @@ impl State {
             history: _,
             backups: _,
             archive: _,
+            primary_configuration: _,
             members: _,
             removed_members: _,
             routes: _,

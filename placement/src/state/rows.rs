@@ -17,6 +17,7 @@
 //! | `m` + member id | a member |
 //! | `n` | the revision of the stores' copy; no row: 0 |
 //! | `p` | placement rules; no row: none |
+//! | `q` | on a standby, its primary's users and settings; no row: none |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
 //! | `v` | the active cluster version; no row: 1 |
@@ -61,6 +62,7 @@ const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
 const REVISION: u8 = b'n';
 const PLACEMENT_RULES: u8 = b'p';
+const PRIMARY_CONFIGURATION: u8 = b'q';
 const REGION: u8 = b'r';
 const STORE: u8 = b's';
 const CLUSTER_VERSION: u8 = b'v';
@@ -137,6 +139,10 @@ impl RowChange {
 
     pub(super) fn put_policy(policy: &Policy) -> RowChange {
         put(ACCESS, None, |out| out.bytes(policy.encode()))
+    }
+
+    pub(super) fn put_primary_configuration(encoded: &Bytes) -> RowChange {
+        put(PRIMARY_CONFIGURATION, None, |out| out.bytes(encoded))
     }
 
     pub(super) fn put_archive(row: &ArchiveRow) -> RowChange {
@@ -318,6 +324,7 @@ impl State {
             CLOCK_LAG => self.clock_lag_ms = from.u64()?,
             ACCESS => self.policy = decode_policy(&mut from)?,
             ARCHIVE => self.archive = ArchiveRow::decode(&mut from)?,
+            PRIMARY_CONFIGURATION => self.primary_configuration = from.bytes()?,
             BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
             HISTORY => self.history = History::decode(&mut from)?,

@@ -114,6 +114,30 @@ pub struct Source {
     /// Those of the last replayed batch.
     #[prost(message, optional, tag = "12")]
     pub options: ::core::option::Option<Target>,
+    /// Placement stores the primary's users and settings as of that batch.
+    #[prost(bool, tag = "13")]
+    pub has_configuration: bool,
+    /// The way in which a promotion applies them. Without it, they are not applied.
+    #[prost(message, optional, tag = "14")]
+    pub adoption: ::core::option::Option<Adoption>,
+    /// The reason that a promotion would be refused, as of the last check.
+    #[prost(string, tag = "15")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+/// An operator's choices for a promotion.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Adoption {
+    /// The cluster keeps its own users, or its own settings.
+    #[prost(bool, tag = "1")]
+    pub keeps_users: bool,
+    #[prost(bool, tag = "2")]
+    pub keeps_settings: bool,
+    /// The user that must stay an administrator, if any.
+    #[prost(string, tag = "3")]
+    pub caller: ::prost::alloc::string::String,
+    /// A clock that is far behind the archive's is no obstacle.
+    #[prost(bool, tag = "4")]
+    pub is_forced: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Origin {

@@ -1069,6 +1069,9 @@ pub struct Configuration {
     /// Settings, kept prefixes and placement rules.
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
+    /// In an archive, even without users: authentication is enabled.
+    #[prost(bool, tag = "3")]
+    pub requires_authentication: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportConfigurationRequest {
@@ -1341,6 +1344,40 @@ pub struct ArchiveRecordRequest {
     /// Asks for the users and settings that the record's target includes.
     #[prost(bool, tag = "4")]
     pub wants_configuration: bool,
+    /// Stores the encoded `Configuration` of a standby's primary, if the record has this revision.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub primary_configuration: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    /// Asks for the plan of a standby's promotion. Only a process's `caller` counts; others are their own.
+    #[prost(message, optional, tag = "7")]
+    pub adoption: ::core::option::Option<super::archive::Adoption>,
+    /// Also executes the plan, or fails if it has an obstacle.
+    #[prost(bool, tag = "8")]
+    pub adopts: bool,
+}
+/// The changes by which a standby gets its primary's users and settings.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptionPlan {
+    #[prost(string, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The changes that are left out, and other facts that an operator should know.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The reason that the standby must not be promoted, if any.
+    #[prost(string, tag = "3")]
+    pub obstacle: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub has_users: bool,
+    #[prost(bool, tag = "5")]
+    pub has_settings: bool,
+    #[prost(bool, tag = "6")]
+    pub enables_authentication: bool,
+    #[prost(string, tag = "7")]
+    pub caller: ::prost::alloc::string::String,
+    /// The revision of the users, after any execution.
+    #[prost(uint64, tag = "8")]
+    pub policy_revision: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ArchiveRecordResponse {
@@ -1364,6 +1401,8 @@ pub struct ArchiveRecordResponse {
     /// The leader's wall clock, in milliseconds since 1970.
     #[prost(uint64, tag = "9")]
     pub wall_ms: u64,
+    #[prost(message, optional, tag = "10")]
+    pub plan: ::core::option::Option<AdoptionPlan>,
 }
 /// The action of a drain request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

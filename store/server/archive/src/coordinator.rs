@@ -47,6 +47,8 @@ pub(crate) enum Activity {
     Base,
     /// The wait for the base after a gap.
     Gap,
+    /// A standby's check of its stores' keys.
+    Keys,
     Trim,
     Prune,
 }
@@ -99,7 +101,11 @@ impl<'a> Coordinator<'a> {
             (Role::Primary | Role::SwitchingOver, Some(target)) => {
                 Box::pin(self.write_archive(target)).await
             }
-            (Role::Standby, _) => Box::pin(self.follow()).await,
+            (Role::Standby, _) => tokio::select! {
+                biased;
+                ended = Box::pin(self.follow()) => ended,
+                ended = Box::pin(self.keep_checking()) => ended,
+            },
             (Role::Fenced, Some(target)) if !record.fence_secret.is_empty() => loop {
                 // All regions have entered the fenced series, so none accepts a write any more.
                 let work = async {
@@ -218,6 +224,18 @@ impl<'a> Coordinator<'a> {
         }
         *self.known.lock() = response;
         Ok(())
+    }
+
+    /// Makes placement store the users and settings of a standby's primary. If another process has changed
+    /// the record, nothing is stored, and the next update fails.
+    pub(crate) async fn store_configuration(&self, encoded: Bytes) -> Result<(), Error> {
+        let _turn = self.turn.lock().await;
+        let request = ArchiveRecordRequest {
+            primary_configuration: Some(encoded),
+            revision: self.record().revision,
+            ..ArchiveRecordRequest::default()
+        };
+        self.host.placement(request).await.map(drop)
     }
 
     /// Returns a response with a new timestamp.

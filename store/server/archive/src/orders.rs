@@ -121,6 +121,7 @@ pub fn cancel(record: &mut Record) -> Result<(), Error> {
     match &mut record.source {
         Some(source) if source.promotion() != Promotion::NotRequested => {
             source.set_promotion(Promotion::NotRequested);
+            source.adoption = None;
             record.target = None;
             Ok(())
         }
@@ -144,7 +145,8 @@ pub fn fit(record: &mut Record, cluster_version: u32) {
     if let Some(source) = &mut record.source {
         source.fence_secret.clear();
         (source.is_closing, source.has_primary_left) = (false, false);
-        source.options = None;
+        (source.options, source.adoption, source.has_configuration) = (None, None, false);
+        source.obstacle.clear();
         cuts.push(&mut source.needed);
     }
     for cut in cuts.into_iter().flatten() {

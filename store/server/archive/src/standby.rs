@@ -1,14 +1,17 @@
 //! Replays an archive into a standby, until its `promotion`.
 
+mod checks;
 mod promotion;
 
+use std::mem::take;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use tinykv_backup::Error;
+use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{Batch, Cut, Promotion, Replay, Segment, Source};
+use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Replay, Segment, Source};
 
 use crate::coordinator::{Activity, Coordinator};
 use crate::history::continues;
@@ -174,6 +177,13 @@ impl Standby<'_> {
                 return archive.batch(next).await.map(|_| Progress::Advanced);
             }
             self.check_last_batch(&archive).await?;
+            // A base of 0.1.4, or an order of its tinykv-ctl, leaves the standby without a configuration.
+            if !source.has_configuration
+                && coordinator.cluster_version() >= FENCES_FROM
+                && let Ok(Some(batch)) = archive.full_batch(record.batch).await
+            {
+                self.adopt_batch(&batch, &|_| {}).await?;
+            }
             let has_left = archive.has_left(source.series).await?;
             coordinator
                 .update(&|it| it.source.get_or_insert_default().has_primary_left = has_left)
@@ -249,15 +259,20 @@ impl Standby<'_> {
     async fn replay_batches(&self, first: u64, batches: Vec<Batch>) -> Result<(), Error> {
         let (coordinator, until) = (self.coordinator, self.source().until);
         let (mut segments, mut whole, mut cut) = (Vec::new(), first - 1, None);
-        let newest = &batches[batches.len() - 1];
-        let (secret, options) = (newest.fence_secret.clone(), newest.options.clone());
-        for (number, batch) in (first..).zip(batches) {
+        let mut newest = Batch::default();
+        for (number, mut batch) in (first..).zip(batches) {
             let cuts = batch
                 .cuts
                 .partition_point(|it| until == 0 || it.timestamp <= until);
-            segments.extend(numbered(number, batch.segments).filter(|it| (it.cut as usize) < cuts));
+            let all = numbered(number, take(&mut batch.segments));
+            segments.extend(all.filter(|it| (it.cut as usize) < cuts));
             cut = batch.cuts[..cuts].last().copied().or(cut);
-            if cuts < batch.cuts.len() {
+            let is_whole = cuts == batch.cuts.len();
+            if cuts > 0 {
+                batch.configuration = batch.configuration.or(newest.configuration);
+                newest = batch;
+            }
+            if !is_whole {
                 break;
             }
             whole = number;
@@ -285,11 +300,30 @@ impl Standby<'_> {
                 .await?;
         }
         self.apply(&segments).await?;
+        self.adopt_batch(&newest, &|it| (it.batch, it.cut) = (whole, Some(cut)))
+            .await
+    }
+
+    /// Stores what a promotion needs from a batch, because the archive may be lost by then (B13). Makes a
+    /// further change to the record in the same step.
+    async fn adopt_batch(
+        &self,
+        batch: &Batch,
+        change: &(dyn Fn(&mut Record) + Sync),
+    ) -> Result<(), Error> {
+        let coordinator = self.coordinator;
+        if let Some(configuration) = &batch.configuration {
+            coordinator
+                .store_configuration(configuration.clone())
+                .await?;
+        }
         coordinator
             .update(&|it| {
-                (it.batch, it.cut) = (whole, Some(cut));
                 let source = it.source.get_or_insert_default();
-                (source.fence_secret, source.options) = (secret.clone(), options.clone());
+                source.fence_secret = batch.fence_secret.clone();
+                source.options.clone_from(&batch.options);
+                source.has_configuration |= batch.configuration.is_some();
+                change(it);
             })
             .await
     }

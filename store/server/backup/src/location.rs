@@ -178,12 +178,14 @@ impl Location {
         Ok(contents_of(&self.marker().await?))
     }
 
+    /// Returns whether the location was claimed with a key.
+    pub async fn is_encrypted(&self) -> Result<bool, Error> {
+        Ok(self.marker().await?.starts_with(ENCRYPTED.as_bytes()))
+    }
+
     /// Fails unless this process encrypts exactly if the location is encrypted. Call it before writing data.
     pub async fn check_encryption(&self) -> Result<(), Error> {
-        let problem = match (
-            self.marker().await?.starts_with(ENCRYPTED.as_bytes()),
-            self.keys.is_empty(),
-        ) {
+        let problem = match (self.is_encrypted().await?, self.keys.is_empty()) {
             (true, true) => {
                 format!("is encrypted, and the key is missing: set {KEY_FILE_VAR} for all stores")
             }

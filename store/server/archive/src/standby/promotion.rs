@@ -2,9 +2,11 @@
 
 use tinykv_backup::Error;
 use tinykv_proto::archive::{self as pb, Batch, Origin, Role};
+use tinykv_proto::placement::ArchiveRecordRequest;
 
 use super::{Progress, Standby};
 use crate::Archive;
+use crate::coordinator::Activity;
 use crate::orders::{begin_series, is_at_cut};
 
 /// The old primary's state after a promotion's attempt to stop it.
@@ -23,6 +25,8 @@ impl Standby<'_> {
     pub(super) async fn close(&self, archive: &Archive) -> Result<(), Error> {
         self.check_regions().await?;
         archive.place.check_encryption().await?;
+        // An obstacle must stop the promotion before it has any effect on the primary.
+        self.adopt_configuration().await?;
         let (record, source) = (self.coordinator.record(), self.source());
         let last = Batch {
             series: source.series,
@@ -46,6 +50,9 @@ impl Standby<'_> {
 
     /// Makes this cluster a primary, at the end of its replay.
     pub(super) async fn promote(&self, progress: Progress) -> Result<(), Error> {
+        while let Err(error) = self.adopt_configuration().await {
+            self.coordinator.back_off(Activity::Batch, &error).await;
+        }
         let (record, source) = (self.coordinator.record(), self.source());
         let is_torn = !is_at_cut(&record) || self.check_regions().await.is_err();
 
@@ -76,6 +83,19 @@ impl Standby<'_> {
                 it.pending_fence.clone_from(&pending);
             })
             .await
+    }
+
+    /// Applies the users and settings of the last batch, which may be newer than the operator has seen.
+    async fn adopt_configuration(&self) -> Result<(), Error> {
+        let Some(adoption) = self.source().adoption else {
+            return Ok(());
+        };
+        let request = ArchiveRecordRequest {
+            adoption: Some(adoption),
+            adopts: true,
+            ..ArchiveRecordRequest::default()
+        };
+        self.coordinator.host.placement(request).await.map(drop)
     }
 
     /// Raises the fence, and waits briefly for its acknowledgement.

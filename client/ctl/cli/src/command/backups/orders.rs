@@ -9,7 +9,9 @@ use tinykv_console::failure::Failure;
 use tinykv_console::output;
 use tinykv_keys::cluster_version::ARCHIVES_FROM;
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Batch, Inspect, Record};
+use tinykv_proto::archive::{
+    Adoption, ArchiveRequest, ArchiveResponse, Batch, Inspect, Record, Target,
+};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +36,15 @@ impl Site {
         self.cluster
             .archive_record(ArchiveRecordRequest::default())
             .await
+    }
+
+    /// Returns the state with the plan for a promotion.
+    pub(super) async fn plan(&self, choices: Adoption) -> Result<ArchiveRecordResponse, Error> {
+        let request = ArchiveRecordRequest {
+            adoption: Some(choices),
+            ..ArchiveRecordRequest::default()
+        };
+        self.cluster.archive_record(request).await
     }
 
     pub(super) async fn record(&self) -> Result<Record, Error> {
@@ -139,6 +150,16 @@ impl Site {
             }
         };
         let _a_silent_store_learns_it_later = timeout(ROLE_WAIT_MAX, waiting).await;
+    }
+
+    /// Says so if anyone who can read an archive will be able to read the hashes of passwords.
+    pub(super) async fn warn_of_hashes(&self, target: &Target) -> Result<(), Error> {
+        if target.with_users && !Location::open(&target.url)?.is_encrypted().await? {
+            output::print_note(
+                "the archive is not encrypted, and will hold the hashes of any users' passwords and tokens: --without-users leaves them out",
+            );
+        }
+        Ok(())
     }
 
     /// Creates or opens the archive that this cluster is to write, and returns it with its newest batch.

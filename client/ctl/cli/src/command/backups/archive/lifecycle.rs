@@ -64,6 +64,7 @@ impl Start {
             )));
         }
         site.order(&|it| orders::start(it, &target)).await?;
+        site.warn_of_hashes(&target).await?;
         site.wait_until(global.timeout, &|it| !self.wait || it.restorable_from > 0)
             .await?;
         show_status(&site, global).await

@@ -21,14 +21,14 @@ pub(crate) struct Options {
     /// [default: as before, at first included]
     #[arg(long, conflicts_with = "without_users")]
     pub(crate) with_users: bool,
-    /// Leave the users out
+    /// Leave the users out; a promoted cluster keeps its own
     #[arg(long)]
     pub(crate) without_users: bool,
     /// Include the cluster's settings, placement rules and kept prefixes [default: as before, at first
     /// included]
     #[arg(long, conflicts_with = "without_settings")]
     pub(crate) with_settings: bool,
-    /// Leave the settings out
+    /// Leave the settings out; a promoted cluster keeps its own
     #[arg(long)]
     pub(crate) without_settings: bool,
 }
