@@ -45,7 +45,7 @@ const bar = (left, right) => tag("div", "bar", tag("span", "", ...left), right);
 const advice = (text, aside, command) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command));
 
 function showHealth({ verdict, problems, since_ms, now_ms }) {
-  const mood = verdict?.state === "unavailable" ? "bad" : problems.length || verdict?.degraded ? "warn" : "good";
+  const mood = verdict?.state === "unavailable" ? "bad" : problems.length || verdict?.degraded || verdict?.state === "closed" ? "warn" : "good";
   // A leader of an older release gives no verdict.
   say("verdict", verdict?.text ?? count(problems.length, "problem"), `answer ${mood}`);
   document.title = problems.length ? `(${problems.length}) TinyKV` : "TinyKV";

@@ -186,7 +186,9 @@ impl Member {
         });
         let (leader_loop, node) = (Arc::clone(self.core.leader_loop()), self.node.handle());
         let health = move || pages::health(&leader_loop, node.readiness());
-        let probes = Probes::new(self.fatal.clone(), stop.clone(), health);
+        let state = self.core.leader_loop().group().state().clone();
+        let probes = Probes::new(self.fatal.clone(), stop.clone(), health)
+            .with_closed_check(move || state.read().archive().is_closed);
         let pages = pages::router(
             self.core.leader_loop(),
             &self.node.handle(),

@@ -1,6 +1,7 @@
 //! The first sentence of every report: whether the cluster serves its keys.
 
 use serde::Serialize;
+use tinykv_proto::archive::{Record, Role};
 use tinykv_proto::placement::{HealthCounts, OverviewResponse};
 
 use super::{Problem, ProblemKind};
@@ -10,6 +11,7 @@ use crate::view::StoreState;
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
     /// The health of the worst region, or `unknown` if running stores do not report to placement.
+    /// It is `closed` instead of `healthy` or `degraded` if the cluster is not a primary.
     pub state: &'static str,
     /// One sentence that begins with whether keys are served.
     pub text: String,
@@ -25,6 +27,30 @@ pub struct Verdict {
 impl Verdict {
     /// Summarises an overview with the given problems.
     pub fn new(overview: &OverviewResponse, problems: &[Problem]) -> Verdict {
+        let mut verdict = Verdict::of_regions(overview, problems);
+        let role = match overview.archive.as_ref().map(Record::role) {
+            None | Some(Role::Primary) => return verdict,
+            Some(Role::SwitchingOver) => "is switching over",
+            Some(Role::Standby) => "is a standby",
+            Some(Role::Fenced) => "was replaced by its standby",
+        };
+        verdict.text = format!("all clients are refused: this cluster {role}");
+        for (count, health) in [
+            (verdict.unavailable, "unavailable"),
+            (verdict.degraded, "degraded"),
+        ] {
+            if count > 0 {
+                verdict.text +=
+                    &format!("; {count} of {} regions {health}", overview.regions_total);
+            }
+        }
+        if matches!(verdict.state, "healthy" | "degraded") {
+            verdict.state = "closed";
+        }
+        verdict
+    }
+
+    fn of_regions(overview: &OverviewResponse, problems: &[Problem]) -> Verdict {
         let HealthCounts {
             degraded,
             unavailable,

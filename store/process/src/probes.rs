@@ -1,4 +1,4 @@
-//! The health checks of a process: `/livez`, `/readyz` with its alias `/health`, and gRPC's health service.
+//! The health checks of a process: `/livez`, `/readyz` with its alias `/health`, `/primary`, and gRPC's health service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +36,7 @@ pub struct Probes {
     fatal: FatalHandler,
     stop: Stop,
     role: Arc<dyn Fn() -> Health + Send + Sync>,
+    is_closed: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Health {
@@ -59,7 +60,7 @@ impl Health {
     pub(crate) fn while_starting(path: &str, reason: &str) -> Option<Health> {
         match path {
             "/livez" => Some(Health::healthy("starting")),
-            "/readyz" | "/health" => Some(Health::unhealthy(reason)),
+            "/readyz" | "/health" | "/primary" => Some(Health::unhealthy(reason)),
             _ => None,
         }
     }
@@ -87,6 +88,16 @@ impl Probes {
             fatal,
             stop,
             role: Arc::new(role),
+            is_closed: Arc::new(|| false),
+        }
+    }
+
+    /// Adds the function that returns whether the cluster refuses clients. It must not block.
+    #[must_use]
+    pub fn with_closed_check(self, is_closed: impl Fn() -> bool + Send + Sync + 'static) -> Probes {
+        Probes {
+            is_closed: Arc::new(is_closed),
+            ..self
         }
     }
 
@@ -100,6 +111,7 @@ impl Probes {
             .route("/livez", page(Probes::liveness))
             .route("/readyz", page(Probes::readiness))
             .route("/health", page(Probes::readiness))
+            .route("/primary", page(Probes::primacy))
     }
 
     /// Returns gRPC's health service, which reports readiness.
@@ -123,6 +135,17 @@ impl Probes {
             _ if self.stop.is_announced() => Health::unhealthy("stopping"),
             liveness if !liveness.healthy => liveness,
             _ => (self.role)(),
+        }
+    }
+
+    /// Returns the result of `/primary`, which passes if the process is ready and its cluster serves clients.
+    pub fn primacy(&self) -> Health {
+        if (self.is_closed)() {
+            Health::unhealthy(
+                "this cluster refuses clients: it is a standby, or has handed over to one",
+            )
+        } else {
+            self.readiness()
         }
     }
 

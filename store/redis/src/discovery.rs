@@ -136,7 +136,7 @@ impl Discovery {
     }
 
     /// Drains the open connections, so that their clients ask for the primary again.
-    fn drain_open_connections(&self) {
+    pub(crate) fn drain_open_connections(&self) {
         let mut drain = self.drain.lock();
         if !drain.is_requested() {
             std::mem::take(&mut *drain).request();

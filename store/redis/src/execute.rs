@@ -56,6 +56,9 @@ pub trait ClusterSettings: std::fmt::Debug + Send + Sync {
 
     /// Returns the number of replicas of a region, if it is known.
     fn replicas(&self) -> Option<u32>;
+
+    /// Returns whether the cluster refuses clients, because it is a standby or has handed over to one.
+    fn is_closed(&self) -> bool;
 }
 
 /// The dependencies and settings that a server receives from its process.

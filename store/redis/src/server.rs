@@ -174,6 +174,11 @@ impl RespServer {
         }
     }
 
+    /// Ends the open connections, with their blocking commands and subscriptions.
+    pub fn disconnect_all(&self) {
+        self.executor.discovery.drain_open_connections();
+    }
+
     fn admit(&self, stream: &TcpStream) -> Option<OwnedSemaphorePermit> {
         let permit = Arc::clone(&self.connections).try_acquire_owned().ok();
         if permit.is_none() {

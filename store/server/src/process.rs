@@ -250,7 +250,7 @@ impl Store {
         let calls = Calls::new(platform, &context, serving.clone(), memories, backlog);
         let options = resp::unit_options(&settings, &shares, &hooks);
         let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
-        let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
+        let probes = probes(cluster, node.handle(), fatal, stop.clone());
         let checker = Checker::new(node.handle(), context.clone(), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
         let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
@@ -470,6 +470,16 @@ fn placement_addresses(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
 }
 
+fn probes(
+    cluster: Arc<ClusterState>,
+    node: NodeHandle<StoreMachine>,
+    fatal: FatalHandler,
+    stop: Stop,
+) -> Probes {
+    Probes::new(fatal, stop, readiness_check(Arc::clone(&cluster), node))
+        .with_closed_check(move || cluster.role.is_closed())
+}
+
 /// Returns the function that decides whether the running store is ready.
 fn readiness_check(
     cluster: Arc<ClusterState>,
@@ -485,6 +495,9 @@ fn readiness_check(
             "replacing the former store at this address (replicas left: {})",
             cluster.state_copy.replicas_to_replace()
         )),
+        Readiness::Ready if cluster.role.is_closed() => {
+            Health::healthy("running; the cluster refuses clients, see /primary")
+        }
         Readiness::Ready if node.is_out_of_space() => {
             Health::healthy("serving reads and deletes; the disk has no room for writes")
         }

@@ -9,6 +9,10 @@ use tinykv_transaction::Timestamp;
 use crate::locking::Serial;
 use crate::value::PlacementTime;
 
+/// The reason that a closed region gives to its clients.
+pub const CLOSED_REASON: &str =
+    "this cluster is a standby, or has handed over to one: see `tinykv-ctl standby status`";
+
 /// An unbroken period of recording or replaying, named by a timestamp from its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Series(pub u64);

@@ -7,6 +7,7 @@
 //! clients retry it. Redis's own message is used wherever it has one.
 
 use tinykv_client::{BatchError, Conflict, Error, Reason, StepsError};
+use tinykv_command::archive::CLOSED_REASON;
 use tinykv_types::reply::Reply;
 
 use crate::cluster::units::SendError;
@@ -27,7 +28,7 @@ pub(crate) fn from_error(error: &Error) -> Reply {
         Error::DefinitelyNot {
             reason: Reason::Refused { .. },
             ..
-        } => Reply::error(one_line(&error.to_string())),
+        } => refusal_reply(&error.to_string()),
         _ => from_unit_error(error.clone().into()),
     }
 }
@@ -42,7 +43,7 @@ pub(crate) fn from_unit_error(error: SendError) -> Reply {
     match error {
         SendError::Undetermined(story) => undetermined_reply(&story),
         SendError::Unavailable(story) => try_again(&story),
-        SendError::Refused(story) => Reply::error(one_line(&story)),
+        SendError::Refused(story) => refusal_reply(&story),
     }
 }
 
@@ -78,6 +79,21 @@ pub(crate) fn from_batch_error(error: &BatchError) -> Reply {
             ([one, ..], true) => from_error(&one.error),
             _ => Reply::coded_error(format!("PARTIAL {}", one_line(&error.to_string()))),
         }
+    }
+}
+
+/// Returns the reply of a cluster that is not the primary. Clients know its code from Redis's replicas, and
+/// look for the primary again.
+pub(crate) fn closed_reply() -> Reply {
+    Reply::coded_error(format!("READONLY {CLOSED_REASON}"))
+}
+
+fn refusal_reply(story: &str) -> Reply {
+    // TiKV's protocol carries a refusal only as text.
+    if story.contains(CLOSED_REASON) {
+        closed_reply()
+    } else {
+        Reply::error(one_line(story))
     }
 }
 

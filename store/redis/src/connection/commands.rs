@@ -147,6 +147,7 @@ impl Connection<'_> {
             self.session.abort_transaction();
             return self.refuse(plan::name(words), denial);
         }
+        self.session.is_closed = self.executor.settings.is_closed();
         if let Some(reply) = self.redirect(words) {
             self.session.abort_transaction();
             return self.pipeline.push_answer(reply, None);

@@ -1,15 +1,48 @@
 //! Directs clients to the primary, from the discovery port and from a store in cluster mode that is being drained.
+//! A cluster that is not the primary refuses them.
 
 use bytes::Bytes;
 use tinykv_types::reply::Reply;
 
 use super::Connection;
-use crate::discovery::{SPARE_SLOTS, key_slot};
-use crate::plan;
+use crate::cluster::refusal::closed_reply;
+use crate::discovery::{SPARE_SLOTS, is_event_channel, key_slot};
+use crate::plan::{self, is_among};
 
 /// The libraries that reload their slots when a connection closes. Outside cluster mode they also resend their
 /// commands then, but would pass `MOVED` on to the application.
 const RECONNECTING_LIBRARIES: [&[u8]; 2] = [b"ioredis", b"redis-py"];
+
+/// The commands that need no key and no channel, with which a client sets up a connection or finds the primary.
+const ALLOWED_WHILE_CLOSED: [&str; 27] = [
+    "acl",
+    "asking",
+    "auth",
+    "client",
+    "cluster",
+    "command",
+    "config",
+    "discard",
+    "echo",
+    "exec",
+    "hello",
+    "info",
+    "monitor",
+    "multi",
+    "ping",
+    "punsubscribe",
+    "quit",
+    "readonly",
+    "readwrite",
+    "reset",
+    "role",
+    "select",
+    "sentinel",
+    "slowlog",
+    "time",
+    "unsubscribe",
+    "unwatch",
+];
 
 impl Connection<'_> {
     /// Returns the reply to a command that must not run here.
@@ -17,6 +50,8 @@ impl Connection<'_> {
     pub(super) fn redirect(&self, words: &[Bytes]) -> Option<Reply> {
         if self.session.is_on_discovery_port {
             self.redirect_from_discovery_port(words)
+        } else if self.session.is_closed {
+            (!is_allowed_while_closed(words)).then(closed_reply)
         } else if self.is_redirecting
             && self.may_need_redirection()
             && !self.executor.discovery.is_primary()
@@ -65,4 +100,10 @@ impl Connection<'_> {
             refusal()
         })
     }
+}
+
+fn is_allowed_while_closed(words: &[Bytes]) -> bool {
+    let is_for_sentinel = || words[1..].iter().all(|it| is_event_channel(it));
+    is_among(&words[0], &ALLOWED_WHILE_CLOSED)
+        || is_among(&words[0], &["subscribe", "psubscribe"]) && is_for_sentinel()
 }

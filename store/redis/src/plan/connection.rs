@@ -116,13 +116,18 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
     session.name = name;
     session.protocol = protocol;
+    let role = if session.is_closed {
+        "replica"
+    } else {
+        "master"
+    };
     let about = Reply::record(vec![
         ("server", Reply::text(SERVER)),
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Integer(protocol.version())),
         ("id", Reply::count(session.id)),
         ("mode", Reply::text(mode_name(session))),
-        ("role", Reply::text("master")),
+        ("role", Reply::text(role)),
         ("modules", Reply::Array(Vec::new())),
     ]);
     Ok(Action::SwitchProtocol(protocol, about))

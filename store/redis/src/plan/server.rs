@@ -41,6 +41,16 @@ pub(super) fn role(_: &Arguments<'_>, session: &mut Session) -> Plan {
             SentinelQuery::Role,
         ))));
     }
+    if session.is_closed {
+        // The fields are those of a replica that knows no master.
+        return Ok(Action::Answer(Reply::Array(vec![
+            Reply::text("slave"),
+            Reply::text("?"),
+            Reply::Integer(0),
+            Reply::text("connect"),
+            Reply::Integer(-1),
+        ])));
+    }
     Ok(Action::Answer(Reply::Array(vec![
         Reply::text("master"),
         Reply::Integer(0),
@@ -63,6 +73,7 @@ pub(super) fn info(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Info(Sections {
         names: names.collect(),
         mode: mode_name(session),
+        is_closed: session.is_closed,
     }))
 }
 
@@ -77,6 +88,8 @@ pub(crate) struct Sections {
     names: Vec<String>,
     /// The mode of the port that was asked.
     mode: &'static str,
+    /// Whether the cluster refuses clients.
+    is_closed: bool,
 }
 
 impl Sections {
@@ -91,6 +104,18 @@ impl Sections {
         let mut names = self.names.iter();
         (is_default && self.names.is_empty())
             || names.any(|it| is_all(it) || it.eq_ignore_ascii_case(name))
+    }
+
+    fn replication(&self) -> &'static [(&'static str, &'static str)] {
+        if self.is_closed {
+            &[
+                ("role", "slave"),
+                ("master_link_status", "down"),
+                ("connected_slaves", "0"),
+            ]
+        } else {
+            &[("role", "master"), ("connected_slaves", "0")]
+        }
     }
 }
 
@@ -156,7 +181,7 @@ impl ServerInfo {
     /// keys.
     pub(crate) fn text(&self, wanted: &Sections) -> String {
         let text = self
-            .sections(wanted.mode)
+            .sections(wanted)
             .into_iter()
             .filter_map(|(name, lines)| {
                 let lines = lines
@@ -213,7 +238,7 @@ impl ServerInfo {
         ]
     }
 
-    fn sections(&self, mode: &str) -> [(&'static str, Vec<(&'static str, String)>); 7] {
+    fn sections(&self, wanted: &Sections) -> [(&'static str, Vec<(&'static str, String)>); 7] {
         let fixed = |lines: &[(&'static str, &str)]| {
             let lines = lines.iter();
             lines
@@ -226,7 +251,7 @@ impl ServerInfo {
                 "Server",
                 vec![
                     ("redis_version", REDIS_VERSION.to_owned()),
-                    ("redis_mode", mode.to_owned()),
+                    ("redis_mode", wanted.mode.to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
                     ("tinykv_version", program::version().to_owned()),
                     ("tinykv_cluster", self.cluster.to_string()),
@@ -256,10 +281,7 @@ impl ServerInfo {
                 ]),
             ),
             ("Stats", self.stats()),
-            (
-                "Replication",
-                fixed(&[("role", "master"), ("connected_slaves", "0")]),
-            ),
+            ("Replication", fixed(wanted.replication())),
             (
                 "Cluster",
                 vec![(

@@ -30,6 +30,8 @@ pub(crate) struct Session {
     pub(crate) is_monitor: bool,
     /// Whether the client has sent `ROLE`, as Sentinel clients do.
     pub(crate) has_asked_role: bool,
+    /// Whether the cluster refuses clients, as of the latest command.
+    pub(crate) is_closed: bool,
     /// Whether the client has connected to the [discovery port](crate::discovery).
     pub(crate) is_on_discovery_port: bool,
     /// The bound from `CLIENT MAX-STALENESS`; zero for linearizable reads.

@@ -22,7 +22,8 @@ const FILE: &str = "ROLE";
 pub(crate) struct RoleFile {
     files: Arc<MetadataFiles>,
     role: watch::Sender<ClusterRole>,
-    /// A copy of the role's flag, which each request reads.
+    /// Copies of the role's flags, which each request reads.
+    is_closed: AtomicBool,
     is_fenced: AtomicBool,
 }
 
@@ -34,6 +35,7 @@ impl RoleFile {
         });
         RoleFile {
             files: Arc::clone(files),
+            is_closed: AtomicBool::new(role.is_closed),
             is_fenced: AtomicBool::new(role.is_fenced),
             role: watch::Sender::new(role),
         }
@@ -46,7 +48,13 @@ impl RoleFile {
 
     /// Returns whether the cluster is not a primary. Its regions decide about each request themselves.
     pub(crate) fn is_closed(&self) -> bool {
-        self.role.borrow().is_closed
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the cluster is closed, or until it is open.
+    pub(crate) async fn await_closed(&self, is_closed: bool) {
+        let mut role = self.subscribe();
+        let _the_sender_is_here = role.wait_for(|it| it.is_closed == is_closed).await.is_ok();
     }
 
     /// Returns whether this store must refuse clients, whatever the state of its regions.
@@ -92,6 +100,7 @@ impl RoleFile {
         self.role.send_if_modified(|own| {
             let before = own.clone();
             change(own);
+            self.is_closed.store(own.is_closed, Ordering::Relaxed);
             self.is_fenced.store(own.is_fenced, Ordering::Relaxed);
             *own != before
         });

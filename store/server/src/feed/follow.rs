@@ -13,6 +13,7 @@ use super::{FeedService, convert};
 use crate::context::background::published_state;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
+use crate::serve::routing::RegionError;
 
 /// Maximum time for which a read waits. It also ends within an eighth of the time limit of journals, so
 /// that the watcher's position stays valid.
@@ -29,6 +30,10 @@ impl FeedService {
     ) -> Result<ReadFeedResponse, ServeError> {
         let (family, now) = (page.cursor.journal.family, self.shared.platform.now());
         self.check_inside(to, family, &page.cursor.journal.anchor)?;
+        // A region that cannot commit the end of its journals would otherwise keep its watchers.
+        if self.shared.cluster.role.is_fenced() {
+            return Err(RegionError::CLOSED.into());
+        }
         let seen = self.state.ages.lock().get(&to.target.region).cloned();
         let seen = seen.and_then(|it| it.seen_after(&page.cursor.journal, page.cursor.mark));
 

@@ -15,6 +15,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use prost::Message;
 use tinykv_access::{Family, Level};
+use tinykv_command::archive::CLOSED_REASON;
 use tinykv_command::value::StoredValue;
 use tinykv_lsm::{OriginId, TableImage};
 use tinykv_machine::space::Space;
@@ -169,6 +170,9 @@ impl Changes for Feed {
                 .map_err(|it| session.record_denial("watch", it))
         };
         authorize()?;
+        if self.context.cluster.role.is_closed() {
+            return Err(Status::failed_precondition(CLOSED_REASON));
+        }
         let whole_strings = self.context.cluster.keep_strings_whole();
         let positions = self
             .context
@@ -204,7 +208,13 @@ impl Changes for Feed {
             .map(|ready| ready.into_iter().map(|it| it.0).collect());
         let behind =
             Status::resource_exhausted("the watcher fell behind: watch fewer keys, or read faster");
-        let stop = self.context.stop.clone();
+        let (stop, cluster) = (self.context.stop.clone(), Arc::clone(&self.context.cluster));
+        let end = async move {
+            tokio::select! {
+                () = stop.requested() => {}
+                () = cluster.role.await_closed(true) => {}
+            }
+        };
         let answers = stream::iter([positions])
             .chain(later)
             .map(move |entries| {
@@ -214,7 +224,7 @@ impl Changes for Feed {
                     .map_err(Status::from)
             })
             .chain(stream::iter([Err(behind)]))
-            .take_until(async move { stop.requested().await });
+            .take_until(end);
         Ok(Response::new(Box::pin(answers)))
     }
 }

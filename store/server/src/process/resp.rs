@@ -64,6 +64,9 @@ impl RespHost<'_> {
         tracing::info!(address = %listener.address(), "listening for RESP");
         let serve = Arc::clone(&server).serve(listener, tasks.clone(), stop.clone());
         tasks.spawn_long_running("resp", serve);
+        let cluster = Arc::clone(&self.context.cluster);
+        let closing = disconnect_on_closing(cluster, Arc::clone(&server), stop.clone());
+        tasks.spawn("resp role", closing);
         (server, bus)
     }
 
@@ -77,7 +80,7 @@ impl RespHost<'_> {
             names: self.settings.resp_sentinel_names.clone(),
         };
         let probes = self.probes.clone();
-        Discovery::new(options, Box::new(move || probes.readiness().healthy))
+        Discovery::new(options, Box::new(move || probes.primacy().healthy))
     }
 
     fn parts(&self, listener: &Listener) -> ServerParts {
@@ -133,6 +136,22 @@ impl RespHost<'_> {
     }
 }
 
+/// Ends all connections whenever the cluster stops being the primary, until the store stops. Blocked
+/// clients and subscribers would otherwise never look for the new one.
+async fn disconnect_on_closing(cluster: Arc<ClusterState>, server: Arc<RespServer>, stop: Stop) {
+    let changes = async {
+        loop {
+            cluster.role.await_closed(true).await;
+            server.disconnect_all();
+            cluster.role.await_closed(false).await;
+        }
+    };
+    tokio::select! {
+        () = stop.requested() => {}
+        () = changes => {}
+    }
+}
+
 impl ClusterSettings for ClusterState {
     fn version(&self) -> Option<u32> {
         self.knows_version().then(|| self.cluster_version())
@@ -140,6 +159,10 @@ impl ClusterSettings for ClusterState {
 
     fn replicas(&self) -> Option<u32> {
         self.wanted_replicas()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.role.is_closed()
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::archive::CLOSED_REASON;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
@@ -131,7 +132,7 @@ pub enum RegionError {
 impl RegionError {
     /// The refusal of a region that is closed to clients.
     pub const CLOSED: RegionError = RegionError::Refused {
-        reason: "this cluster is a standby, or has handed over to one: see `tinykv-ctl standby status`",
+        reason: CLOSED_REASON,
     };
 
     /// Returns the message and the suggested delay of an error that clients receive as "busy".
