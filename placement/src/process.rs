@@ -132,6 +132,7 @@ impl Member {
         })?;
         let cloned = state.clone();
         let parent = Parent {
+            backup_key_file: None,
             data_dir: args.data_dir.clone(),
             addr: server.address(),
             advertised: cluster.own_member().address.clone(),

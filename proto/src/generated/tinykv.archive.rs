@@ -123,6 +123,9 @@ pub struct Source {
     /// The reason that a promotion would be refused, as of the last check.
     #[prost(string, tag = "15")]
     pub obstacle: ::prost::alloc::string::String,
+    /// The archive has been encrypted, so a plain one has replaced it.
+    #[prost(bool, tag = "16")]
+    pub is_encrypted: bool,
 }
 /// An operator's choices for a promotion.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -302,6 +305,17 @@ pub struct Batch {
     /// The archive's options, without its URL.
     #[prost(message, optional, tag = "19")]
     pub options: ::core::option::Option<Target>,
+    /// For each key that the series has used, the last batch that needs it.
+    #[prost(message, repeated, tag = "20")]
+    pub key_uses: ::prost::alloc::vec::Vec<KeyUse>,
+}
+/// Stored: see `Batch`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyUse {
+    #[prost(fixed64, tag = "1")]
+    pub key_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub batch: u64,
 }
 /// Stored: see `tinykv_archive::Witnessed`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -19,6 +19,9 @@ pub struct Manifest {
     /// Present on request. Older releases skip it, and restore the keys.
     #[prost(message, optional, tag = "16")]
     pub configuration: ::core::option::Option<super::placement::Configuration>,
+    /// The id of the key that encrypts the stored manifest; 0: none. A reader sets it.
+    #[prost(fixed64, tag = "17")]
+    pub key_id: u64,
 }
 /// Stored: a range of routing keys, read from one snapshot of one region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -158,6 +161,9 @@ pub struct Progress {
     /// The ranges that a finished partial backup lacks, as parts without files.
     #[prost(message, repeated, tag = "14")]
     pub missing: ::prost::alloc::vec::Vec<Part>,
+    /// The id of the key that encrypts the backup; 0: none.
+    #[prost(fixed64, tag = "15")]
+    pub key_id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportRegionRequest {

@@ -43,6 +43,8 @@ pub struct Parent {
     pub resp_addr: Option<SocketAddr>,
     /// The parent's security settings, including its certificates.
     pub security: SecurityArgs,
+    /// The file with the keys of a store's backups.
+    pub backup_key_file: Option<PathBuf>,
     /// The parent's memory budget, in bytes. A child gets a quarter of it.
     pub memory: u64,
     /// See [`Seed`].

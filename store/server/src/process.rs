@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use prometheus_client::registry::Registry;
+use tinykv_backup::Keys;
 use tinykv_client::LeaderCalls;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
@@ -92,6 +93,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 /// Returns the fatal error, described in one sentence.
 pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     settings.validate()?;
+    Keys::set_file(settings.backup_key_file.as_deref());
     let credentials = settings.common.credentials()?.with_relays();
     let shares = descriptors::shares();
     let shares = match settings.resp_addr {

@@ -170,6 +170,7 @@ impl Cli {
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Failure> {
+        tinykv_backup::Keys::set_file(self.global.backup_key_file.as_deref());
         // These commands must work even if the profile's certificate has expired.
         let is_local = matches!(
             self.command,

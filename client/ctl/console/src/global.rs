@@ -1,8 +1,10 @@
 //! The flags shared by all commands.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_backup::KEY_FILE_VAR;
 use tinykv_client::placement::Link;
 use tinykv_client::{Credentials, Options, RawClient, TransactionOptions};
 use tinykv_proto::placement::OverviewRequest;
@@ -43,6 +45,10 @@ pub struct Global {
     #[arg(long, value_name = "SECONDS", value_parser = seconds, global = true)]
     #[arg(help_heading = "Global options")]
     pub timeout: Option<Duration>,
+    /// File with the keys of encrypted backups and archives
+    #[arg(long, value_name = "FILE", env = KEY_FILE_VAR, hide_env_values = true, global = true)]
+    #[arg(help_heading = "Global options")]
+    pub backup_key_file: Option<OsString>,
     /// The flags for TLS and the login.
     #[command(flatten)]
     pub security: ProfileArgs,

@@ -115,6 +115,9 @@ pub(super) fn start(parent: &Parent, dir: &Path) -> Result<Child, Failure> {
             command.env_remove(name);
         }
     }
+    if let Some(path) = &parent.backup_key_file {
+        command.env("TINYKV_BACKUP_KEY_FILE", path);
+    }
     // SAFETY: prctl is async-signal-safe and touches nothing of the parent.
     unsafe {
         command.pre_exec(|| {

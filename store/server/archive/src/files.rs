@@ -144,7 +144,11 @@ impl Archive {
 
     /// Reads a base that should exist, and otherwise marks it as damaged.
     pub async fn base(&self, name: &BaseName) -> Result<Base, Error> {
-        match self.read(&name.path()).await? {
+        match self
+            .read::<Base>(&name.path())
+            .await?
+            .filter(|it| it.after == name.after)
+        {
             Some(base) => Ok(base),
             None => Err(self.damage(&name.to_string(), &name.path()).await),
         }
@@ -231,10 +235,14 @@ impl Archive {
         self.place.put(path, self.encode(message)).await
     }
 
-    /// Reads a message. Returns `None` if it is missing or damaged.
+    /// Reads a message. Returns `None` if it is missing or damaged, or if it should be encrypted and is not.
     pub(crate) async fn read<M: Message + Default>(&self, path: &str) -> Result<Option<M>, Error> {
         let mut stored = self.place.get(path).await?.unwrap_or_default();
         let hash = stored.split_to(stored.len().min(HASH_LEN));
+        // Messages have the hashes of all other files, so their key vouches for those too (B14).
+        if stored.is_empty() || Keys::id_of(&stored) == 0 && self.place.is_encrypted().await? {
+            return Ok(None);
+        }
         Ok(self
             .unpack(&hash, stored)?
             .and_then(|text| M::decode(text).ok()))

@@ -147,6 +147,7 @@ pub fn fit(record: &mut Record, cluster_version: u32) {
         (source.is_closing, source.has_primary_left) = (false, false);
         (source.options, source.adoption, source.has_configuration) = (None, None, false);
         source.obstacle.clear();
+        source.is_encrypted = false;
         cuts.push(&mut source.needed);
     }
     for cut in cuts.into_iter().flatten() {

@@ -32,30 +32,17 @@ pub struct RestorePoint {
 }
 
 impl Archive {
-    /// Returns the periods in which every time can be restored, oldest first.
-    pub async fn periods(&self, window: &Window) -> Result<Vec<Period>, Error> {
-        let first = self.last_cut(window.bases[0].usable).await?;
-        let mut last = self.batch(window.end).await?;
-        if last.closed_by != 0 && window.end > window.bases[0].usable {
-            last = self.batch(window.end - 1).await?;
-        }
-        if last.periods.is_empty() {
-            last.periods = Vec::from_iter(last.cuts.last().map(periods::all_until));
-        }
-        Ok(periods::since(&last.periods, &first))
-    }
-
     /// Finds a cut. Fails rather than return one that is far from the requested time.
     pub async fn find(&self, moment: Moment, timing: &Timing) -> Result<RestorePoint, Error> {
         let catalog = self.catalog().await?;
-        let (mut offered, mut found) = (Vec::new(), Vec::new());
-        for window in catalog.windows().iter().rev() {
-            let periods = match self.periods(window).await {
-                Ok(periods) => periods,
-                // An earlier window may need a key that was retired.
-                Err(Error::Refused(_)) if !offered.is_empty() => continue,
-                Err(error) => return Err(error),
-            };
+        let (mut offered, mut found, mut problem) = (Vec::new(), Vec::new(), None);
+        for window in catalog.windows().into_iter().rev() {
+            let offer = self.offer(window).await?;
+            problem = problem.or(offer.problem);
+            let (window, periods) = (&offer.window, offer.periods);
+            if periods.is_empty() {
+                continue;
+            }
             match moment {
                 Moment::Latest if catalog.batches.last() == Some(&window.end) => {
                     return self.search(window, &|_| true).await;
@@ -74,7 +61,11 @@ impl Archive {
             offered.splice(0..0, periods);
         }
         match (&found[..], moment) {
-            ([], _) => Err(self.not_offered(&offered, moment)),
+            ([], _) => Err(match (problem, self.not_offered(&offered, moment)) {
+                (None, refusal) => refusal,
+                (Some(problem), _) if offered.is_empty() => problem,
+                (Some(problem), refusal) => Error::Refused(format!("{refusal}\n{problem}")),
+            }),
             (&[point], Moment::WallMs(at_ms)) => {
                 self.check_distance(point, at_ms, timing.batch).await?;
                 Ok(point)

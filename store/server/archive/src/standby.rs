@@ -136,6 +136,16 @@ impl Standby<'_> {
             return Ok(Progress::CaughtUp);
         }
         let archive = coordinator.open(&source.url).await?;
+        if archive.place.is_encrypted().await? {
+            coordinator
+                .update(&|it| it.source.get_or_insert_default().is_encrypted = true)
+                .await?;
+        } else if source.is_encrypted {
+            return Err(Error::Refused(format!(
+                "{} is no longer encrypted: find out who has replaced it",
+                source.url
+            )));
+        }
         if let Some(name) = BaseName::parse(&source.base).filter(|_| source.series == 0) {
             return self
                 .load_base(&archive, name)

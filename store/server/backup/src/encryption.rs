@@ -7,17 +7,26 @@
 //! The salt is an HMAC of the text, and the file's key is derived from the salt. Equal texts thus give
 //! equal files, which backups share, and no key encrypts two different texts, so the nonce is zero.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::io::Read;
+use std::path::PathBuf;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
 
 use crate::Error;
 
-/// The environment variable that names the key file. It is read on each use, so that keys can be rotated.
+/// The environment variable for the setting `--backup-key-file`.
 pub const KEY_FILE_VAR: &str = "TINYKV_BACKUP_KEY_FILE";
+
+/// The setting, as errors name it.
+pub(crate) const KEY_FILE_SETTING: &str = "--backup-key-file (TINYKV_BACKUP_KEY_FILE)";
+
+/// The key file of this process. It is read on each use, so that keys can be rotated.
+static KEY_FILE: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 /// Neither a protobuf message nor a zstd frame begins with a zero byte.
 const MAGIC: &[u8; 8] = b"\0tinykv1";
@@ -34,9 +43,19 @@ pub struct Keys(Vec<Key>);
 struct Key(hmac::Key);
 
 impl Keys {
-    /// Reads the key file, if the environment names one.
-    pub fn from_environment() -> Result<Keys, Error> {
-        let Some(path) = std::env::var_os(KEY_FILE_VAR).filter(|it| !it.is_empty()) else {
+    /// Sets the key file of this process. An empty path names none.
+    pub fn set_file(path: Option<&OsStr>) {
+        *KEY_FILE.lock() = path.filter(|it| !it.is_empty()).map(PathBuf::from);
+    }
+
+    /// Returns the key file of this process, for the processes that it starts.
+    pub fn file() -> Option<PathBuf> {
+        KEY_FILE.lock().clone()
+    }
+
+    /// Reads the key file, if this process has one.
+    pub fn load() -> Result<Keys, Error> {
+        let Some(path) = Keys::file() else {
             return Ok(Keys::default());
         };
         let mut text = Vec::new();
@@ -44,8 +63,8 @@ impl Keys {
             .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut text))
             .map_err(|error| Error::Refused(error.to_string()))
             .and_then(|_| Keys::parse(&String::from_utf8_lossy(&text)))
-            // The variable's value is not shown, because it may be a key by mistake.
-            .map_err(|error| Error::Refused(format!("the file that {KEY_FILE_VAR} names: {error}")))
+            // The setting's value is not shown, because it may be a key by mistake.
+            .map_err(|error| Error::Refused(format!("the file that {KEY_FILE_SETTING} names: {error}")))
     }
 
     /// Parses a key file: one key of 64 hexadecimal digits a line, with blank lines and `#` comments.
@@ -84,6 +103,11 @@ impl Keys {
         self.0.first().map_or(0, Key::id)
     }
 
+    /// Formats the id of a key.
+    pub fn format_id(id: u64) -> String {
+        format!("{id:016x}")
+    }
+
     /// Returns the id of the key that encrypts a file, or 0 if it is plain.
     pub fn id_of(file: &[u8]) -> u64 {
         file.strip_prefix(MAGIC)
@@ -120,7 +144,8 @@ impl Keys {
 
     /// Decrypts a file, or returns it unchanged if it is plain. Returns `None` if it was altered.
     ///
-    /// The caller verifies the file's hash first, so that damage is not taken for a missing key.
+    /// The caller verifies the file's hash first, so that damage is not taken for a missing key. It also
+    /// refuses a plain file in an encrypted location, unless an encrypted one gives its hash.
     pub fn decrypt(&self, file: Bytes, subject: &str) -> Result<Option<Bytes>, Error> {
         if !file.starts_with(MAGIC) {
             return Ok(Some(file));
@@ -142,7 +167,7 @@ impl Keys {
         self.0.iter().find(|it| it.id() == id).ok_or_else(|| {
             Error::Refused(format!(
                 "{subject} is encrypted with a key that is missing (id {id:016x}): add it to the \
-                 file that {KEY_FILE_VAR} names, for all stores and tinykv-ctl"
+                 file that {KEY_FILE_SETTING} names, for all stores and tinykv-ctl"
             ))
         })
     }

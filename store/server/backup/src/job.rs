@@ -93,6 +93,7 @@ impl Job {
         let progress = Progress {
             id: manifest::id(timestamp),
             url: place.url().to_owned(),
+            key_id: place.keys().first_id(),
             ..Progress::default()
         };
         Ok(Job {

@@ -3,7 +3,7 @@
 mod storage;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use object_store::ObjectStore;
@@ -13,7 +13,8 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use tinykv_proto::backup::{File, Manifest};
 
-use crate::{Error, KEY_FILE_VAR, Keys, manifest};
+use crate::encryption::KEY_FILE_SETTING;
+use crate::{Error, Keys, manifest};
 use storage::Directory;
 
 const MARKER: &str = "TINYKV";
@@ -29,6 +30,8 @@ pub struct Location {
     /// `None` for a bucket.
     dir: Option<Arc<Directory>>,
     keys: Keys,
+    /// Whether the location is encrypted, once this handle or a clone of it has read the marker.
+    is_encrypted: Arc<OnceLock<bool>>,
 }
 
 impl Location {
@@ -70,7 +73,7 @@ impl Location {
 
     /// Opens a location, reading its credentials and keys without accessing the storage.
     pub fn open(url: &str) -> Result<Location, Error> {
-        Ok(Location::open_without_keys(url)?.with_keys(Keys::from_environment()?))
+        Ok(Location::open_without_keys(url)?.with_keys(Keys::load()?))
     }
 
     /// Opens a location for files that are never encrypted.
@@ -94,6 +97,7 @@ impl Location {
             store: Arc::new(PrefixStore::new(store, path)),
             dir: (scheme == "file").then(|| Directory::shared(rest.into())),
             keys: Keys::default(),
+            is_encrypted: Arc::default(),
             url,
         })
     }
@@ -105,6 +109,7 @@ impl Location {
             store: Arc::new(InMemory::new()),
             dir: None,
             keys: Keys::default(),
+            is_encrypted: Arc::default(),
         }
     }
 
@@ -180,17 +185,22 @@ impl Location {
 
     /// Returns whether the location was claimed with a key.
     pub async fn is_encrypted(&self) -> Result<bool, Error> {
-        Ok(self.marker().await?.starts_with(ENCRYPTED.as_bytes()))
+        match self.is_encrypted.get() {
+            Some(known) => Ok(*known),
+            None => Ok(self.marker().await?.starts_with(ENCRYPTED.as_bytes())),
+        }
     }
 
     /// Fails unless this process encrypts exactly if the location is encrypted. Call it before writing data.
     pub async fn check_encryption(&self) -> Result<(), Error> {
         let problem = match (self.is_encrypted().await?, self.keys.is_empty()) {
             (true, true) => {
-                format!("is encrypted, and the key is missing: set {KEY_FILE_VAR} for all stores")
+                format!(
+                    "is encrypted, and the key is missing: set {KEY_FILE_SETTING} for all stores"
+                )
             }
             (false, false) => {
-                format!("is not encrypted, but {KEY_FILE_VAR} is set: give a new directory")
+                format!("is not encrypted, but {KEY_FILE_SETTING} is set: give a new directory")
             }
             _ => return Ok(()),
         };
@@ -198,7 +208,12 @@ impl Location {
     }
 
     async fn marker(&self) -> Result<Bytes, Error> {
-        self.get(MARKER).await?.ok_or_else(|| {
+        let marker = self.get(MARKER).await?;
+        if let Some(marker) = &marker {
+            self.is_encrypted
+                .get_or_init(|| marker.starts_with(ENCRYPTED.as_bytes()));
+        }
+        marker.ok_or_else(|| {
             Error::Refused(format!(
                 "{}/{MARKER} is missing: give the URL of `backup create` or `archive start`; \
                  all stores and tinykv-ctl must see the same files there",
@@ -267,10 +282,20 @@ impl Location {
     }
 
     pub(crate) async fn read_manifest(&self, name: &str) -> Result<Option<Manifest>, Error> {
-        let stored = self.get(name).await?;
-        stored
-            .map(|it| manifest::decode(&it, &format!("{}/{name}", self.url), &self.keys))
-            .transpose()
+        let (Some(stored), url) = (self.get(name).await?, format!("{}/{name}", self.url)) else {
+            return Ok(None);
+        };
+        // The manifest has the hashes of all other files, so its key vouches for them too (B14).
+        let backup = manifest::decode(&stored, &url, &self.keys)?;
+        let is_renamed = name
+            .strip_prefix("backups/")
+            .is_some_and(|id| id != manifest::id(backup.timestamp));
+        if (backup.key_id == 0 || is_renamed) && self.is_encrypted().await? {
+            return Err(Error::Refused(format!(
+                "{url} is in an encrypted location, but was not encrypted under that name: find out who wrote it, and remove it with `backup delete`"
+            )));
+        }
+        Ok(Some(backup))
     }
 
     fn missing_file(&self, file: &File) -> Error {

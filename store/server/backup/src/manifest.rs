@@ -89,7 +89,10 @@ pub(crate) fn decode(stored: &Bytes, url: &str, keys: &Keys) -> Result<Manifest,
         .split(' ');
     match words.next().and_then(|format| format.parse().ok()) {
         Some(1..=FORMAT) if words.next() == Some(&sha256(&body)) => {
-            Manifest::decode(keys.decrypt(body, url)?.ok_or_else(damaged)?).map_err(|_| damaged())
+            let key_id = Keys::id_of(&body);
+            let text = keys.decrypt(body, url)?.ok_or_else(damaged)?;
+            let manifest = Manifest::decode(text).map_err(|_| damaged())?;
+            Ok(Manifest { key_id, ..manifest })
         }
         Some(format) if format > FORMAT => Err(Error::Refused(format!(
             "{url} has format {format}, and this release reads up to {FORMAT}: use a newer release"

@@ -39,7 +39,7 @@ proptest! {
         let parts = vec![Part { files: vec![described], ..Part::default() }];
         let whole = Manifest { parts, ..Manifest::default() };
         let stored = manifest::encode(&whole, keys);
-        prop_assert_eq!(manifest::decode(&stored, "", keys), Ok(whole));
+        prop_assert_eq!(manifest::decode(&stored, "", keys), Ok(Manifest { key_id: keys.first_id(), ..whole }));
         prop_assert!(spoiled(&stored).iter().all(|it| manifest::decode(it, "", keys).is_err()));
     }
 

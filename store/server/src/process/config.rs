@@ -1,6 +1,7 @@
 //! A store's settings. A flag overrides the environment (`TINYKV_<FLAG>`), which overrides the TOML
 //! file.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -114,6 +115,11 @@ pub struct Settings {
     /// Data directory of this store; created if missing
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
+
+    /// File with the keys that encrypt backups and archives, one a line; the first encrypts, and all
+    /// decrypt [default: none]
+    #[arg(long, value_name = "FILE")]
+    pub backup_key_file: Option<OsString>,
 
     /// Split a region when it reaches this size on disk: bytes, or a number with KiB, MiB or GiB; 0
     /// for never

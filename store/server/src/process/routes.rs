@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_backup::Cluster;
+use tinykv_backup::{Cluster, Keys};
 use tinykv_client::Credentials;
 use tinykv_client::placement::Link;
 use tinykv_process::clones::{Clones, Parent};
@@ -86,6 +86,7 @@ pub(super) fn routes(
         advertised: settings.advertised(addr),
         resp_addr: settings.resp_addr,
         security: settings.security(),
+        backup_key_file: Keys::file(),
         memory,
         seed: Box::new(move |request, path, _| cloning::seed(&cloned, &context, request, path)),
     };

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod clone;
 mod configuration;
+mod encryption;
 mod orders;
 mod past;
 pub(crate) mod restore;

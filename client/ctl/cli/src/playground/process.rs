@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use tinykv_backup::{KEY_FILE_VAR, Keys};
 use tokio::process::{Child, Command};
 
 use super::layout::ProcessConfig;
@@ -57,6 +58,7 @@ impl Process {
         if std::env::var_os(MEMORY_VARIABLE).is_none() {
             command.env(MEMORY_VARIABLE, memory.to_string());
         }
+        command.envs(Keys::file().map(|path| (KEY_FILE_VAR, path)));
         // SAFETY: prctl is async-signal-safe and does not touch the parent's state.
         unsafe {
             command.pre_exec(|| {

@@ -1,12 +1,16 @@
 //! Writes one batch.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use tinykv_backup::Error;
 use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{ArchiveRequest, Batch, Cut, ExportChanges, Period, Segment, Target};
+use tinykv_proto::archive::{
+    ArchiveRequest, Batch, Cut, ExportChanges, KeyUse, Period, Segment, Target,
+};
 use tinykv_proto::placement::ArchiveRecordRequest;
 
 use super::batches::to_list;
@@ -19,6 +23,9 @@ use crate::{Archive, periods};
 /// A batch lists the periods of this many times the archive's history, which pruning may exceed.
 const PERIOD_KEEPS: u64 = 3;
 
+/// The number of keys that a batch lists: those that were used last.
+const KEY_USES_MAX: usize = 64;
+
 /// The end of the archive. All but the number is empty if the newest batch is of another series.
 pub(super) struct Tail {
     /// The number of the newest batch.
@@ -27,6 +34,7 @@ pub(super) struct Tail {
     /// The last cut.
     cut: Cut,
     pub(super) periods: Vec<Period>,
+    key_uses: Vec<KeyUse>,
     configuration: Option<Bytes>,
     pub(super) total_bytes: u64,
 }
@@ -43,6 +51,7 @@ impl Tail {
             positions: newest.positions.into_iter().collect(),
             cut: newest.cuts.pop().unwrap_or_default(),
             periods: newest.periods,
+            key_uses: newest.key_uses,
             configuration: newest.configuration,
             total_bytes: newest.total_bytes,
         }
@@ -66,6 +75,7 @@ impl Primary<'_> {
             self.trim(&changes).await;
         }
         let mut batch = self.next_batch(tail, cuts, segments);
+        add_key_uses(&mut batch, archive.place.keys().first_id());
 
         // The stores note the cut before any batch says that they have (B12).
         let cut = cuts[cuts.len() - 1].cut;
@@ -99,6 +109,7 @@ impl Primary<'_> {
             positions,
             cut,
             periods: batch.periods,
+            key_uses: batch.key_uses,
             configuration,
             total_bytes: batch.total_bytes,
         };
@@ -138,6 +149,9 @@ impl Primary<'_> {
     fn next_batch(&self, tail: &Tail, cuts: &[PendingCut], segments: Vec<Segment>) -> Batch {
         let (record, number) = (self.coordinator.record(), tail.number + 1);
         let is_first = tail.positions.iter().len() == 0;
+        // A restore from a base then needs no earlier batch, whose key may be retired.
+        let began = cuts[cuts.len() - 1].began;
+        let ends_base = self.wanted_after.lock().is_some_and(|it| it < began);
         let origin = record.origin.filter(|it| is_first && it.is_continued);
         let bytes: u64 = segments.iter().map(|it| u64::from(it.len)).sum();
         let mut batch = Batch {
@@ -145,13 +159,14 @@ impl Primary<'_> {
             number,
             previous: tail.cut.timestamp,
             is_first,
-            is_full: is_first || number.is_multiple_of(Archive::FULL_BATCH_INTERVAL),
+            is_full: is_first || ends_base || number.is_multiple_of(Archive::FULL_BATCH_INTERVAL),
             continues: origin.and_then(|it| it.cut).map_or(0, |it| it.timestamp),
             cuts: cuts.iter().map(|it| it.cut).collect(),
             total_bytes: tail.total_bytes + bytes,
             segments,
             fence_secret: record.fence_secret,
             periods: tail.periods.clone(),
+            key_uses: tail.key_uses.clone(),
             options: Some(Target {
                 url: String::new(),
                 ..self.target.clone()
@@ -172,4 +187,17 @@ impl Primary<'_> {
         );
         batch
     }
+}
+
+/// Records that a batch needs the keys of its files, and `own`.
+fn add_key_uses(batch: &mut Batch, own: u64) {
+    let mut ids = BTreeSet::from_iter(batch.segments.iter().map(|it| it.key_id).chain([own]));
+    ids.remove(&0);
+    batch.key_uses.retain(|it| !ids.contains(&it.key_id));
+    batch.key_uses.extend(ids.into_iter().map(|key_id| KeyUse {
+        key_id,
+        batch: batch.number,
+    }));
+    let excess = batch.key_uses.len().saturating_sub(KEY_USES_MAX);
+    batch.key_uses.drain(..excess);
 }

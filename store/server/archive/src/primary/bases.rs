@@ -7,9 +7,7 @@ use parking_lot::Mutex;
 use tinykv_backup::Error;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
-use tinykv_proto::archive::{
-    ArchiveRequest, ArchiveResponse, Base, Cut, ExportBase, Segment, Span,
-};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Base, ExportBase, Segment, Span};
 
 use super::{Primary, WrittenBatch};
 use crate::catalog::LOGICAL_BITS;
@@ -43,13 +41,15 @@ impl Primary<'_> {
         let catalog = archive.catalog().await?;
         let mut windows = catalog.windows();
         let current = windows.pop_if(|it| it.end >= newest);
-        let first = match &current {
-            Some(window) => archive.last_cut(window.bases[0].usable).await?,
-            None => Cut::default(),
-        };
+        let (mut from, mut from_ms) = (0, 0);
+        if let Some(first) = current.as_ref().map(|it| it.bases[0]) {
+            // Its key may have been retired too early, which must not keep newer bases from being written.
+            let cut = archive.last_cut(first.usable).await.unwrap_or_default();
+            (from, from_ms) = (first.timestamp, cut.wall_ms);
+        }
         coordinator
             .update(&|it| {
-                (it.restorable_from, it.restorable_from_ms) = (first.timestamp, first.wall_ms);
+                (it.restorable_from, it.restorable_from_ms) = (from, from_ms);
                 it.gaps = windows.len() as u32;
             })
             .await?;

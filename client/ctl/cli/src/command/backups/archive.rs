@@ -17,6 +17,7 @@ use tinykv_console::progress::Progress;
 use tinykv_placement::archive::ArchiveSummary;
 
 use super::backup::with_read_protection;
+use super::encryption::KeyIds;
 use super::orders::Site;
 use super::past;
 use crate::status::describe_archive;
@@ -87,9 +88,12 @@ pub(super) async fn show_status(site: &Site, global: &Global) -> Result<(), Fail
 
 async fn show_periods(archive: &Archive, global: &Global) -> Result<(), Failure> {
     let (mut lines, mut restorable, mut without_cuts) = (Vec::new(), Vec::new(), Vec::new());
-    for window in archive.catalog().await?.windows() {
+    let offers = archive.offers().await?;
+    let keys = KeyIds::of(offers.iter().flat_map(|it| it.key_ids.clone()));
+    lines.push(keys.to_string());
+    for offer in &offers {
         let mut previous_ms = None;
-        for period in archive.periods(&window).await? {
+        for period in &offer.periods {
             let [from, to] = [period.from_ms, period.to_ms].map(format_ms);
             match previous_ms.replace(period.to_ms) {
                 Some(ms) if ms <= period.from_ms => {
@@ -107,12 +111,16 @@ async fn show_periods(archive: &Archive, global: &Global) -> Result<(), Failure>
         }
     }
     let url = archive.place.url();
+    let problem = offers.into_iter().rev().find_map(|it| it.problem);
     if restorable.is_empty() {
-        return Err(Failure::Refused(format!("{url} has no complete base")));
+        return Err(problem.map_or_else(
+            || Failure::Refused(format!("{url} has no complete base")),
+            Failure::from,
+        ));
     }
-    let outcome = json!({"url": url, "periods": restorable, "periods_without_cuts": without_cuts});
+    let outcome = json!({"url": url, "periods": restorable, "periods_without_cuts": without_cuts, "key_ids": keys});
     global.show(&outcome, &lines.join("\n"));
-    Ok(())
+    problem.map_or(Ok(()), |it| Err(it.into()))
 }
 
 async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {

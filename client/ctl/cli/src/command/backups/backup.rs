@@ -15,6 +15,7 @@ use tinykv_console::output::{self, Output, format_count, format_size};
 use tinykv_proto::backup::{File, Manifest};
 use tinykv_records::text::{KeyRange, escaped, truncate_key};
 
+use super::encryption::{KeyIds, warn_if_plain};
 use crate::status::describe_parts;
 
 pub(super) use create::follow_progress;
@@ -90,6 +91,9 @@ struct Summary {
     is_one_moment: bool,
     with_users: bool,
     with_settings: bool,
+    is_encrypted: bool,
+    /// The keys that a restore needs.
+    key_ids: KeyIds,
     is_verified: bool,
     /// Whether one of the backup's files was found damaged and has not been rewritten since.
     is_damaged: bool,
@@ -133,6 +137,7 @@ pub(crate) async fn with_read_protection(
     place: &Location,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
+    warn_if_plain(place).await?;
     let unprotected = |error| {
         output::print_note(&format!(
             "this backup is not protected from removal while it is read: {error}"
@@ -194,6 +199,12 @@ impl Summary {
                 .configuration
                 .iter()
                 .any(|it| !it.settings.is_empty()),
+            is_encrypted: backup.key_id != 0,
+            key_ids: KeyIds::of(
+                manifest::files(backup)
+                    .map(|it| it.key_id)
+                    .chain([backup.key_id]),
+            ),
             is_verified: verified.contains(&id) && !is_damaged,
             is_damaged,
             missing: missing_ranges(backup),
@@ -296,6 +307,7 @@ fn print(output: Output, summaries: &[Summary]) {
             "written",
             "includes",
             "one moment",
+            "encryption key",
             "verified",
         ],
         |it| {
@@ -309,6 +321,11 @@ fn print(output: Output, summaries: &[Summary]) {
                     .unwrap_or("-")
                     .to_owned(),
                 word(it.is_one_moment),
+                if it.is_encrypted {
+                    it.key_ids.list()
+                } else {
+                    "none".to_owned()
+                },
                 if it.is_damaged {
                     "DAMAGED".to_owned()
                 } else {

@@ -168,7 +168,7 @@ impl Site {
         &self,
         url: &str,
     ) -> Result<(Archive, Option<Batch>), Error> {
-        let key_id = Keys::from_environment()?.first_id();
+        let key_id = Keys::load()?.first_id();
         self.inspect(
             url,
             Inspect {

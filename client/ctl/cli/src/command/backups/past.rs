@@ -135,10 +135,8 @@ async fn load(
     prefixes: &[Bytes],
 ) -> Result<(), Failure> {
     let (until, base) = (point.cut.timestamp, point.base);
-    let before = archive
-        .find_batch(base.after)
-        .await?
-        .map_or(0, |it| it.total_bytes);
+    // The base's last batch serves as its start, because the one before may need a retired key.
+    let before = archive.batch(base.usable).await?.total_bytes;
     let total = base.bytes
         + archive
             .batch(point.batch)

@@ -12,6 +12,7 @@ use tinykv_placement::archive::ArchiveSummary;
 use tinykv_proto::archive::{Adoption, Inspect, Record, Source};
 
 use super::archive::show_status;
+use super::encryption::warn_if_plain;
 use super::orders::Site;
 use super::past::{self, PastTime};
 use crate::status::describe_archive;
@@ -96,6 +97,7 @@ async fn show_readiness(site: &Site, global: &Global) -> Result<(), Failure> {
 impl Follow {
     async fn run(self, site: &Site, global: &Global) -> Result<(), Failure> {
         let archive = Archive::open(Location::open(&self.url)?).await?;
+        warn_if_plain(&archive.place).await?;
         let (url, state) = (archive.place.url(), site.state().await?);
         let record = state.record.unwrap_or_default();
         let newest = archive

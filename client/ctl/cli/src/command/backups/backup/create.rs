@@ -16,6 +16,7 @@ use tinykv_records::text::KeyRange;
 use tokio::time::{Instant, sleep};
 
 use super::super::configuration::Parts;
+use super::super::encryption::KeyIds;
 use super::{Url, describe_missing};
 use crate::status::Backups;
 
@@ -72,16 +73,21 @@ impl Create {
             with_users: self.parts.with_users,
             with_settings: self.parts.with_settings,
             only_checks: false,
-            key_id: Keys::from_environment()?.first_id(),
+            key_id: Keys::load()?.first_id(),
             skips_unavailable: self.skip_unavailable,
         };
-        let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
+        let (store, pb::Progress { id, key_id, .. }) = cluster.start(&request).await?;
+        // A store of 0.1.4 names no key.
+        let keys = KeyIds::of([key_id, request.key_id]);
         if !self.wait {
             let sentence = format!(
-                "store {store} has begun backup {id}; `backup list {url}` shows it once it is \
+                "store {store} has begun backup {id}, {keys}; `backup list {url}` shows it once it is \
                  complete"
             );
-            global.show(&json!({"id": id, "url": url, "store_id": store}), &sentence);
+            global.show(
+                &json!({"id": id, "url": url, "store_id": store, "key_ids": keys}),
+                &sentence,
+            );
             return Ok(());
         }
         let bar = Progress::new(Some(0));
@@ -96,11 +102,11 @@ impl Create {
             "missing": missing,
             "id": id, "url": url, "store_id": store, "keys": done.keys, "regions": done.regions,
             "regions_unchanged": done.regions_unchanged, "written_bytes": done.written_bytes,
-            "pause_us": done.pause_us, "seconds": seconds,
+            "pause_us": done.pause_us, "seconds": seconds, "key_ids": keys,
         });
         let sentence = format!(
             "backup {id} is {}: {} in {} regions, {} of them unchanged; wrote {} in \
-             {seconds:.1} s{}",
+             {seconds:.1} s, {keys}{}",
             if missing.is_empty() {
                 "complete"
             } else {
@@ -188,7 +194,7 @@ async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     let request = StartRequest {
         url: url.to_owned(),
         only_checks: true,
-        key_id: Keys::from_environment()?.first_id(),
+        key_id: Keys::load()?.first_id(),
         ..StartRequest::default()
     };
     match cluster.start_once(&request).await {
