@@ -320,6 +320,7 @@ impl Service {
             version_wanted,
             feeds: Some(feed_settings_to_proto(&settings)),
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
+            backup_cpu_percent: settings.backup_cpu_percent,
             verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
             load_splits,
             recreations: super::losses::recreations(&leadership, id, &message),

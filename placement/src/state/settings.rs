@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tinykv_keys::cluster_version::{BANDWIDTH_FROM, FEEDS_FROM};
+use tinykv_keys::cluster_version::{BANDWIDTH_FROM, FEEDS_FROM, FENCES_FROM};
 use tinykv_replica::{Decoder, Encoder};
 
 use super::levels::{self, Level, Levels};
@@ -67,6 +67,8 @@ pub struct Settings {
     pub watch_region_mib_max: u32,
     /// The bandwidth with which each store sends snapshots, and with which it receives them.
     pub move_kib_per_s: u32,
+    /// The share of every two processors that a backup or a base may use on a busy store.
+    pub backup_cpu_percent: u32,
 }
 
 impl Default for Settings {
@@ -93,6 +95,7 @@ impl Default for Settings {
             watch_keep_ms: 10 * 60 * 1_000,
             watch_region_mib_max: 256,
             move_kib_per_s: 400 << 10,
+            backup_cpu_percent: 25,
         }
     }
 }
@@ -179,7 +182,7 @@ impl SettingMut<'_> {
 
 impl Settings {
     /// The names of all settings, in display order.
-    pub const NAMES: [&str; 21] = [
+    pub const NAMES: [&str; 22] = [
         "replica_count",
         "disconnected_after_ms",
         "down_after_ms",
@@ -201,6 +204,7 @@ impl Settings {
         "watch_keep_ms",
         "watch_region_mib_max",
         "move_kib_per_s",
+        "backup_cpu_percent",
     ];
 
     /// Number of settings with fixed positions in the encoding. The rest are encoded by name, so
@@ -209,11 +213,12 @@ impl Settings {
 
     /// The settings that are encoded only if they differ from their defaults, so that releases
     /// without them can still read the others.
-    const OPTIONAL: [&str; 4] = [
+    const OPTIONAL: [&str; 5] = [
         "gc_life_ms",
         "watch_keep_ms",
         "watch_region_mib_max",
         "move_kib_per_s",
+        "backup_cpu_percent",
     ];
 
     fn setting_mut(&mut self, name: &str) -> Option<SettingMut<'_>> {
@@ -247,6 +252,7 @@ impl Settings {
                 SettingMut::Count(&mut self.watch_region_mib_max, 1..=MIB_MAX)
             }
             "move_kib_per_s" => SettingMut::Count(&mut self.move_kib_per_s, 256..=u32::MAX),
+            "backup_cpu_percent" => SettingMut::Count(&mut self.backup_cpu_percent, 1..=100),
             "split_merge_interval_ms" => {
                 SettingMut::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
             }
@@ -353,6 +359,11 @@ impl Settings {
                 "bandwidth",
                 BANDWIDTH_FROM,
                 self.move_kib_per_s != defaults.move_kib_per_s,
+            ),
+            (
+                "backups",
+                FENCES_FROM,
+                self.backup_cpu_percent != defaults.backup_cpu_percent,
             ),
         ] {
             if is_changed && in_force < needed {

@@ -106,5 +106,6 @@ pub const ENCRYPTION_FROM: u32 = 8;
 /// Archives and standby clusters.
 pub const ARCHIVES_FROM: u32 = 8;
 
-/// An archive's fence and witnesses, and the primary's users and settings on a standby.
+/// An archive's fence and witnesses, the primary's users and settings on a standby, and the setting
+/// `backup_cpu_percent`.
 pub const FENCES_FROM: u32 = 9;

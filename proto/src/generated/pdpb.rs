@@ -1003,6 +1003,9 @@ pub struct StoreHeartbeatResponse {
     /// Absent for a primary without a fence.
     #[prost(message, optional, tag = "1034")]
     pub role: ::core::option::Option<ClusterRole>,
+    /// The setting of that name; 0 from older releases.
+    #[prost(uint32, tag = "1035")]
+    pub backup_cpu_percent: u32,
 }
 /// Stored, in a store's file `ROLE`: whether its cluster serves clients, and what would stop it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -429,7 +429,11 @@ pub struct ExportChanges {
     pub cuts: ::prost::alloc::vec::Vec<PositionList>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExportBase {}
+pub struct ExportBase {
+    /// A file that exists is written again if it is older than this, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub rewrite_before_ms: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PositionList {
     #[prost(message, repeated, tag = "1")]

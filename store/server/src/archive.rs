@@ -1,10 +1,11 @@
 //! A store's part in archives and standbys, which `tinykv-archive` coordinates.
 //!
 //! A `survey` reports the positions for a cut, `export` writes batches and bases, and `replay` applies
-//! them. `limits` bounds the journals, `witness` notes cuts, and `inspect` answers an operator's checks. The store that leads
+//! them after their `download`. `limits` bounds the journals, `witness` notes cuts, and `inspect` answers an operator's checks. The store that leads
 //! the first region runs the `coordinator`, and each store looks for the `fence` of a promotion.
 
 pub(crate) mod coordinator;
+mod download;
 mod export;
 pub(crate) mod fence;
 mod inspect;
@@ -49,7 +50,7 @@ const REGIONS_AT_ONCE: usize = 64;
 pub struct ArchiveService {
     calls: Calls,
     last_survey: Arc<Mutex<survey::LastSurvey>>,
-    files: Arc<Mutex<replay::FileCache>>,
+    files: Arc<Mutex<download::FileCache>>,
     usage: Arc<Mutex<limits::Usage>>,
     witness: Arc<witness::WitnessFile>,
 }
@@ -103,7 +104,7 @@ impl Call for ArchiveRequest {
                 Box::pin(service.trim(&self, list.positions.into_iter().collect())).await
             }
             Step::ExportChanges(export) => Box::pin(service.export_changes(&self, export)).await,
-            Step::ExportBase(_) => Box::pin(service.export_base(&self)).await,
+            Step::ExportBase(export) => Box::pin(service.export_base(&self, export)).await,
             Step::Replay(replay) => Box::pin(service.replay(&self, replay)).await,
             Step::NoteCut(note) => Box::pin(service.note_cut(note)).await,
             Step::Inspect(inspect) => Box::pin(service.inspect(&self.url, inspect)).await,

@@ -12,8 +12,6 @@ use crate::files::batch_name;
 /// Width of a timestamp's logical part.
 pub(crate) const LOGICAL_BITS: u32 = 18;
 
-const REQUESTS_AT_ONCE: usize = 8;
-
 /// The facts in the file name of a base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BaseName {
@@ -157,16 +155,9 @@ impl Archive {
             }
         }
         let limit = batch_name(first_kept.after - first_kept.after % Archive::FULL_BATCH_INTERVAL);
-        // In order, because a coordinator takes the presence of a batch for that of all later ones.
-        for name in self
-            .names("batches", "")
-            .await?
-            .iter()
-            .filter(|it| **it < limit)
-        {
-            self.place.delete(&format!("batches/{name}")).await?;
-        }
-        let mut paths = Vec::from_iter(unused.iter().map(|name| format!("data/{name}")));
+        let mut paths = self.place.paths("batches", "").await?;
+        paths.retain(|it| *it < format!("batches/{limit}"));
+        paths.extend(unused.iter().map(|name| format!("data/{name}")));
         for folder in ["changes", "gaps"] {
             let names = self.names(folder, "").await?;
             let limit = batch_name(first_kept.after);
@@ -177,9 +168,7 @@ impl Archive {
                     .map(|name| format!("{folder}/{name}")),
             );
         }
-        for paths in paths.chunks(REQUESTS_AT_ONCE) {
-            futures::future::try_join_all(paths.iter().map(|it| self.place.delete(it))).await?;
-        }
+        self.place.delete_all(&paths).await?;
         self.place.delete_folder("restores").await
     }
 }

@@ -277,6 +277,18 @@ impl<'a> Coordinator<'a> {
             .await
     }
 
+    /// Opens the archive that this cluster writes.
+    pub(crate) async fn open_target(&self, url: &str) -> Result<Archive, Error> {
+        let (opened, batch) = (self.open(url).await, self.record().batch);
+        if batch > 0 && matches!(opened, Err(Error::Refused(_))) {
+            let place = self.host.open(url)?;
+            let _the_next_try_shows_it = Archive { place }
+                .restore_marker(self.cluster_id(), batch)
+                .await;
+        }
+        opened
+    }
+
     pub(crate) fn fence(&self, url: &str, secret: &Bytes) -> Result<Fence, Error> {
         let place = self.host.open_without_keys(url)?;
         Ok(Fence::new(place, secret.clone()))

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 use tinykv_backup::file::sha256;
-use tinykv_backup::{Error, Keys, Location};
+use tinykv_backup::{Error, FILE_BYTES_MAX, Keys, Location};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Base, Batch, Segment};
 use tinykv_proto::backup::File;
@@ -63,6 +63,15 @@ impl Archive {
                 "{} ignores conditional writes, which an archive needs: upgrade the storage",
                 place.url()
             )));
+        }
+        Ok(())
+    }
+
+    /// Replaces a marker that the storage has expired, if the cluster's last batch is still there.
+    pub(crate) async fn restore_marker(&self, cluster_id: u64, batch: u64) -> Result<(), Error> {
+        let is_encrypted = self.key_id(batch).await? != 0;
+        if self.has_batch(batch).await? && is_encrypted != self.place.keys().is_empty() {
+            self.place.restore_marker(CONTENTS, cluster_id).await?;
         }
         Ok(())
     }
@@ -138,7 +147,7 @@ impl Archive {
             return self.write(&batch_path(number), batch).await.map(|()| true);
         }
         self.place
-            .create(&batch_path(number), self.encode(batch))
+            .create(&batch_path(number), self.encode(batch)?)
             .await
     }
 
@@ -154,12 +163,14 @@ impl Archive {
         }
     }
 
-    /// Stores the file of a segment. Batch 0 stands for a base.
+    /// Stores the file of a segment. Batch 0 stands for a base, which shares an equal file unless that is
+    /// from before `rewrite_before_ms`.
     pub async fn write_file(
         &self,
         batch: u64,
         segment: &Segment,
         contents: Bytes,
+        rewrite_before_ms: u64,
     ) -> Result<(), Error> {
         match batch {
             0 => {
@@ -167,7 +178,10 @@ impl Archive {
                     size: contents.len() as u64,
                     ..base_file(segment)
                 };
-                self.place.write_file(&file, contents).await.map(drop)
+                self.place
+                    .renew_file(&file, contents, rewrite_before_ms)
+                    .await
+                    .map(drop)
             }
             _ => self.place.put(&file_path(batch, segment), contents).await,
         }
@@ -232,7 +246,7 @@ impl Archive {
 
     /// Writes a message.
     pub async fn write(&self, path: &str, message: &impl Message) -> Result<(), Error> {
-        self.place.put(path, self.encode(message)).await
+        self.place.put(path, self.encode(message)?).await
     }
 
     /// Reads a message. Returns `None` if it is missing or damaged, or if it should be encrypted and is not.
@@ -257,9 +271,17 @@ impl Archive {
             .collect())
     }
 
-    fn encode(&self, message: &impl Message) -> Bytes {
-        let stored = pack(&message.encode_to_vec(), self.place.keys());
-        [sha256(&stored).as_bytes(), &stored].concat().into()
+    /// Fails if a reader would take the message for damaged because of its size.
+    fn encode(&self, message: &impl Message) -> Result<Bytes, Error> {
+        let text = message.encode_to_vec();
+        let stored = pack(&text, self.place.keys());
+        if text.len() as u64 > TEXT_BYTES_MAX || (HASH_LEN + stored.len()) as u64 > FILE_BYTES_MAX {
+            return Err(Error::Refused(format!(
+                "the cluster is too large for {}: an archive holds about 6 TB",
+                self.place.url()
+            )));
+        }
+        Ok([sha256(&stored).as_bytes(), &stored].concat().into())
     }
 
     async fn mark_gap(&self, name: &str) -> Result<(), Error> {

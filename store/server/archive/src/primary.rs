@@ -139,7 +139,7 @@ impl Coordinator<'_> {
     /// Returns the number of the newest batch, and the batch unless it is damaged.
     async fn read_newest(&self, url: &str) -> Result<(u64, Option<Batch>), Error> {
         // An archive is not created here, because an empty directory may be a missing mount.
-        let archive = Archive::claim(self.open(url).await?.place, self.cluster_id()).await?;
+        let archive = Archive::claim(self.open_target(url).await?.place, self.cluster_id()).await?;
         if self.record().is_suspended {
             archive.check_storage(self.host.random()).await?;
         }

@@ -21,8 +21,8 @@ use crate::{Archive, BaseName};
 /// Maximum number of batches that are replayed together.
 const BATCHES_MAX: u64 = 64;
 
-/// Limits of one request to the stores.
-const REQUEST_BYTES_MAX: u64 = 512 << 20;
+/// Limits of one request to the stores. It grows with their number, so that it has work for each.
+const STORE_BYTES_MAX: u64 = 512 << 20;
 const REQUEST_SEGMENTS_MAX: usize = 4096;
 
 const ARCHIVE_HAS_GONE_BACK: &str =
@@ -290,8 +290,9 @@ impl Standby<'_> {
         let cut = cut.ok_or_else(|| {
             Error::Refused("the archive no longer has the requested cut".to_owned())
         })?;
-        // Damage must stop the standby at a cut.
-        for part in requests(&segments) {
+        // Damage must stop the standby at a cut. The temporary one of a restore, which has prefixes, just fails.
+        let is_checked = self.source().prefixes.is_empty();
+        for part in self.requests(if is_checked { &segments } else { &[] }) {
             self.send(Replay {
                 segments: part.to_vec(),
                 only_checks: true,
@@ -340,7 +341,7 @@ impl Standby<'_> {
 
     async fn apply(&self, segments: &[Segment]) -> Result<(), Error> {
         let watermarks = self.coordinator.record().cut.and_then(|it| it.watermarks);
-        for part in requests(segments) {
+        for part in self.requests(segments) {
             self.send(Replay {
                 segments: part.to_vec(),
                 watermarks,
@@ -353,6 +354,23 @@ impl Standby<'_> {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Divides segments among requests.
+    fn requests<'s>(&self, mut segments: &'s [Segment]) -> Vec<&'s [Segment]> {
+        let bytes_max = STORE_BYTES_MAX * self.coordinator.stores().len() as u64;
+        let mut parts = Vec::new();
+        while !segments.is_empty() {
+            let mut bytes = 0;
+            let fitting = segments.iter().take(REQUEST_SEGMENTS_MAX).take_while(|it| {
+                bytes += u64::from(it.len);
+                bytes <= bytes_max
+            });
+            let (part, rest) = segments.split_at(fitting.count().max(1));
+            parts.push(part);
+            segments = rest;
+        }
+        parts
     }
 
     async fn send(&self, replay: Replay) -> Result<(), Error> {
@@ -391,20 +409,4 @@ fn numbered(batch: u64, segments: Vec<Segment>) -> impl Iterator<Item = Segment>
         .into_iter()
         .zip(0..)
         .map(move |(it, index)| Segment { batch, index, ..it })
-}
-
-/// Divides segments among requests.
-fn requests(mut segments: &[Segment]) -> Vec<&[Segment]> {
-    let mut parts = Vec::new();
-    while !segments.is_empty() {
-        let mut bytes = 0;
-        let fitting = segments.iter().take(REQUEST_SEGMENTS_MAX).take_while(|it| {
-            bytes += u64::from(it.len);
-            bytes <= REQUEST_BYTES_MAX
-        });
-        let (part, rest) = segments.split_at(fitting.count().max(1));
-        parts.push(part);
-        segments = rest;
-    }
-    parts
 }

@@ -55,9 +55,22 @@ impl Location {
     /// Stores a file, unless it already exists and is not marked as damaged. Returns the number of
     /// bytes written.
     pub async fn write_file(&self, file: &File, contents: Bytes) -> Result<u64, Error> {
+        self.renew_file(file, contents, 0).await
+    }
+
+    /// Like [`Location::write_file`], but also replaces a file from before a time in milliseconds since 1970,
+    /// which the storage might otherwise expire.
+    pub async fn renew_file(
+        &self,
+        file: &File,
+        contents: Bytes,
+        before_ms: u64,
+    ) -> Result<u64, Error> {
         let [name, mark_name] =
             ["data", "damaged"].map(|folder| format!("{folder}/{}", file.sha256));
-        let Some(found) = self.head(&name).await? else {
+        let is_recent =
+            |it: &ObjectMeta| it.last_modified.timestamp_millis().cast_unsigned() >= before_ms;
+        let Some(found) = self.head(&name).await?.filter(is_recent) else {
             return self.put(&name, contents).await.map(|()| file.size);
         };
         let mark = self.head(&mark_name).await?;

@@ -57,7 +57,7 @@ pub use cluster_snapshot::ClusterSnapshot;
 pub use encryption::{KEY_FILE_VAR, Keys};
 pub use error::Error;
 pub use job::Job;
-pub use location::Location;
+pub use location::{FILE_BYTES_MAX, Location};
 pub use prune::{Removal, RemovalPlan};
 pub use restore::{Pass, Restore, add_tally, contains};
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
@@ -13,14 +14,20 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use tinykv_proto::backup::{File, Manifest};
 
+use crate::cluster::with_retries;
 use crate::encryption::KEY_FILE_SETTING;
 use crate::{Error, Keys, manifest};
 use storage::Directory;
+
+pub use storage::FILE_BYTES_MAX;
 
 const MARKER: &str = "TINYKV";
 
 /// The first word of the marker of an encrypted location.
 const ENCRYPTED: &str = "encrypted ";
+
+/// The number of files, of up to 32 MiB each, that are copied at once.
+const COPIES_AT_ONCE: usize = 3;
 
 /// A backup location: a directory or a bucket prefix. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -167,6 +174,18 @@ impl Location {
         )))
     }
 
+    /// Writes the marker again, so that the storage does not expire it.
+    pub async fn renew_marker(&self) -> Result<(), Error> {
+        self.put(MARKER, self.marker().await?).await
+    }
+
+    /// Writes the marker of a location whose files the caller has recognized, unless it has one.
+    pub async fn restore_marker(&self, contents: &str, cluster_id: u64) -> Result<(), Error> {
+        let kind = if self.keys.is_empty() { "" } else { ENCRYPTED };
+        let marker = format!("{kind}{contents} of cluster {cluster_id}\n");
+        self.create(MARKER, marker.into()).await.map(drop)
+    }
+
     /// Fails if no cluster has claimed the location for backups.
     pub async fn check_claimed(&self) -> Result<(), Error> {
         if self.contents().await?.starts_with("an archive") {
@@ -260,6 +279,17 @@ impl Location {
         self.get(&format!("data/{}", file.sha256))
             .await?
             .ok_or_else(|| self.missing_file(file))
+    }
+
+    /// Copies the files of a backup to another location, several at a time.
+    pub async fn copy_files(&self, backup: &Manifest, to: &Location) -> Result<(), Error> {
+        let copy = |file| async move {
+            let contents = self.read_file(file).await?;
+            with_retries(|| to.write_file(file, contents.clone())).await
+        };
+        let copies = Vec::from_iter(manifest::files(backup).map(copy));
+        let copies = stream::iter(copies).buffer_unordered(COPIES_AT_ONCE);
+        copies.try_for_each(|_| async { Ok(()) }).await
     }
 
     /// Fails if any file is missing or has the wrong size.

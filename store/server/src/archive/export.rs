@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use futures::{FutureExt, TryStreamExt, stream};
 use tinykv_archive::ranges::{self, Positions};
 use tinykv_archive::{Archive, SegmentWriter};
 use tinykv_command::archive::EngineWrite;
@@ -12,7 +13,7 @@ use tinykv_lsm::{Snapshot, TableImage};
 use tinykv_machine::apply::MachineState;
 use tinykv_machine::{archive, space};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, ExportChanges, Segment};
+use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, ExportBase, ExportChanges, Segment};
 use tinykv_replica::{KeyRange, RegionState};
 
 use super::{ArchiveService, LedRegion, REGIONS_AT_ONCE, TIME_MAX, busy};
@@ -25,8 +26,8 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 /// The export of a batch takes no further region beyond this estimated size.
 const CALL_BYTES: u64 = 256 << 20;
 
-/// A base uses one part in this many of a busy store's processors, so it ends under any load.
-const CPU_DIVISOR: f64 = 20.0;
+/// The number of files that an export uploads at once.
+const UPLOADS_AT_ONCE: usize = 8;
 
 /// A standby is split before each region of at least this size.
 const BORDER_BYTES_MIN: u64 = 16 << 20;
@@ -37,6 +38,13 @@ struct Scan {
     range: KeyRange,
     /// For a range of a journal, the index of its cut.
     cut: Option<u32>,
+}
+
+/// The owner of the files that are written.
+enum Purpose<'a, 'b> {
+    /// The batch with this number.
+    Batch(u64),
+    Base(ExportBase, &'a mut Throttle<'b>),
 }
 
 impl ArchiveService {
@@ -72,7 +80,9 @@ impl ArchiveService {
             .await?;
         if !scans.is_empty() {
             let archive = self.open_for_writing(&request.url).await?;
-            response.segments = self.write_files(&archive, batch, scans, None).await?;
+            response.segments = self
+                .write_files(&archive, Purpose::Batch(batch), scans)
+                .await?;
         }
         Ok(response)
     }
@@ -80,6 +90,7 @@ impl ArchiveService {
     pub(super) async fn export_base(
         &self,
         request: &ArchiveRequest,
+        export: ExportBase,
     ) -> Result<ArchiveResponse, ServeError> {
         let (mut response, regions) =
             (ArchiveResponse::default(), self.led_regions(&request.spans));
@@ -92,7 +103,7 @@ impl ArchiveService {
         );
         let (until, mut throttle) = (
             self.deadline(CALL_TIME),
-            Throttle::new(platform, CPU_DIVISOR..=CPU_DIVISOR),
+            Throttle::new(platform, &self.shared.cluster),
         );
         for led in regions {
             let snapshot = self.snapshot_in_series(&led, request.series).await;
@@ -108,9 +119,8 @@ impl ArchiveService {
                         cut: None,
                     })
                     .collect();
-                let segments = self
-                    .write_files(&archive, 0, scans, Some(&mut throttle))
-                    .await?;
+                let purpose = Purpose::Base(export, &mut throttle);
+                let segments = self.write_files(&archive, purpose, scans).await?;
                 if segments.iter().map(|it| u64::from(it.len)).sum::<u64>() >= BORDER_BYTES_MIN {
                     response.borders.push(led.region.start.clone());
                 }
@@ -153,31 +163,47 @@ impl ArchiveService {
         .await
     }
 
+    /// Builds one file after the other, while the earlier ones are uploaded.
     async fn write_files(
         &self,
         archive: &Archive,
-        batch: u64,
-        mut scans: VecDeque<Scan>,
-        mut throttle: Option<&mut Throttle<'_>>,
+        purpose: Purpose<'_, '_>,
+        scans: VecDeque<Scan>,
     ) -> Result<Vec<Segment>, ServeError> {
-        let (platform, mut written) = (&self.shared.platform, Vec::new());
-        while !scans.is_empty() {
-            let (began, keys, file);
-            (began, keys) = (platform.now(), archive.place.keys().clone());
-            (file, scans) = self
-                .on_pool(move || Ok((fill_file(&mut scans)?.finish(&keys), scans)))
-                .await?;
-            if let Some((segments, contents)) = file {
-                if let Some(throttle) = &mut throttle {
-                    throttle
-                        .maybe_sleep(platform.now().saturating_sub(began))
-                        .await;
-                }
-                archive.write_file(batch, &segments[0], contents).await?;
-                written.extend(segments);
+        let (batch, rewrite_before_ms, throttle) = match purpose {
+            Purpose::Batch(number) => (number, 0, None),
+            Purpose::Base(export, throttle) => (0, export.rewrite_before_ms, Some(throttle)),
+        };
+        let files = stream::try_unfold((scans, throttle), |(mut scans, mut throttle)| async move {
+            if scans.is_empty() {
+                return Ok::<_, ServeError>(None);
             }
-        }
-        Ok(written)
+            let keys = archive.place.keys().clone();
+            let fill = move || Ok((fill_file(&mut scans)?.finish(&keys), scans));
+            let (file, scans) = match &mut throttle {
+                None => self.on_pool(fill).await?,
+                Some(throttle) => {
+                    let (filled, worked) = self.on_pool(throttle.timed(fill)).await?;
+                    throttle.maybe_sleep(worked).await;
+                    filled
+                }
+            };
+            Ok(Some((file, (scans, throttle))))
+        });
+        let uploads = files.map_ok(|file| async move {
+            let Some((segments, contents)) = file else {
+                return Ok(Vec::new());
+            };
+            archive
+                .write_file(batch, &segments[0], contents, rewrite_before_ms)
+                .await?;
+            Ok(segments)
+        });
+        uploads
+            .try_buffered(UPLOADS_AT_ONCE)
+            .try_concat()
+            .boxed()
+            .await
     }
 }
 

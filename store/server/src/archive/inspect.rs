@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tinykv_archive::Archive;
+use tinykv_backup::Error;
 use tinykv_command::locking;
 use tinykv_keys::Bounds;
 use tinykv_keys::engine::Kind;
@@ -35,6 +36,11 @@ impl ArchiveService {
                 let archive = Archive::claim(place, self.shared.cluster.id).await?;
                 let number = self.shared.platform.env().random_u64();
                 archive.check_storage(number).await?;
+                if inspect.creates {
+                    archive.place.renew_marker().await.map_err(|error| {
+                        Error::Refused(format!("{error}\nan archive must be able to replace files, which a retention policy may forbid"))
+                    })?;
+                }
                 if inspect.left_series != 0 {
                     archive.mark_left(inspect.left_series).await?;
                 }

@@ -2,13 +2,12 @@
 //!
 //! Each region gets the writes within its range, from its own position on. One without any is not woken.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tinykv_archive::Archive;
 use tinykv_backup::Error;
 use tinykv_command::archive::{Action, ArchiveState, EngineWrite, Mode, ReplayPosition, Series};
 use tinykv_keys::engine;
@@ -17,6 +16,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Replay, Segment};
 use tinykv_replica::KeyRange;
 
+use super::download::SegmentReader;
 use super::{ArchiveService, LedRegion, TIME_MAX, busy, malformed, watermarks};
 use crate::context::background::published_state;
 use crate::serve::ServeError;
@@ -24,14 +24,8 @@ use crate::serve::ServeError;
 /// Maximum size of the segments whose writes are proposed together, unless there is only one.
 const PROPOSED_BYTES_MAX: u32 = 2 << 20;
 
-const CACHE_BYTES_MAX: usize = 32 << 20;
-
 /// The bits of a position that hold a segment's index.
 const INDEX_BITS: u32 = 26;
-
-/// The files that were read last, by hash, so that a replay finds those of its check.
-#[derive(Debug, Default)]
-pub(super) struct FileCache(VecDeque<(String, Bytes)>);
 
 /// The wanted engine ranges in order, each with the index of its region.
 struct Routes(Vec<(KeyRange, usize)>);
@@ -60,46 +54,42 @@ impl ArchiveService {
             });
         }
         let routes = Arc::new(Routes::new(&receivers, &replay.prefixes));
-        let (mut archive, mut bytes) = (None, 0);
-        for segment in &replay.segments {
-            let position =
-                ReplayPosition(segment.batch << INDEX_BITS | (u64::from(segment.index) + 1));
-            let lacks = |it: &Receiver| {
-                it.outcome.is_ok()
-                    && (it.led.state.replayed < position || planted(Mutant::ReplayRepeated))
-            };
-            if !segment
-                .spans
-                .iter()
-                .flat_map(|it| routes.overlapping(&it.start, &it.end))
-                .any(|(_, at)| lacks(&receivers[*at]))
-            {
-                continue;
-            }
-            let archive = match &archive {
-                Some(archive) => archive,
-                None => archive.insert(self.open(&request.url).await?),
-            };
-            let text = self.read_segment(archive, &replay.base, segment).await?;
-            if replay.only_checks {
-                continue;
-            }
-            if bytes + segment.len > PROPOSED_BYTES_MAX {
-                self.propose_pending(&mut receivers, series, &replay).await;
-                bytes = 0;
-            }
-            bytes += segment.len;
-            let routes = Arc::clone(&routes);
-            for (at, writes) in self.on_pool(move || routes.divide(text)).await? {
-                if lacks(&receivers[at]) {
-                    receivers[at].pending.0.extend(writes);
-                    receivers[at].pending.1 = position;
+        let is_wanted = |segment: &&Segment| {
+            let spans = segment.spans.iter();
+            let mut routes = spans.flat_map(|it| routes.overlapping(&it.start, &it.end));
+            routes.any(|(_, at)| receivers[*at].lacks(segment))
+        };
+        let wanted = Vec::from_iter(replay.segments.iter().filter(is_wanted));
+        if !wanted.is_empty() {
+            let archive = self.open(&request.url).await?;
+            let mut reader = SegmentReader::new(self, &archive, &replay.base, &wanted);
+            let mut bytes = 0;
+            for segment in &wanted {
+                let text = reader.read(segment).await?;
+                if replay.only_checks {
+                    continue;
+                }
+                if bytes + segment.len > PROPOSED_BYTES_MAX {
+                    self.propose_pending(&mut receivers, series, &replay).await;
+                    bytes = 0;
+                }
+                bytes += segment.len;
+                let routes = Arc::clone(&routes);
+                for (at, writes) in self.on_pool(move || routes.divide(text)).await? {
+                    if receivers[at].lacks(segment) {
+                        receivers[at].pending.0.extend(writes);
+                        receivers[at].pending.1 = position(segment);
+                    }
+                }
+                // The caller sends the rest to the regions' new leaders.
+                if receivers.iter().all(|it| it.outcome.is_err()) {
+                    break;
                 }
             }
-        }
-        if bytes > 0 {
-            self.propose_pending(&mut receivers, series, &replay).await;
-            self.files.lock().0.clear();
+            if !replay.only_checks {
+                self.propose_pending(&mut receivers, series, &replay).await;
+                self.files.lock().clear();
+            }
         }
         let mut response = ArchiveResponse::default();
         receivers
@@ -128,33 +118,6 @@ impl ArchiveService {
         }
     }
 
-    async fn read_segment(
-        &self,
-        archive: &Archive,
-        base: &str,
-        segment: &Segment,
-    ) -> Result<Bytes, ServeError> {
-        let mut text = self.files.lock().take(&segment.file);
-        if text.is_none() {
-            let stored = archive.read_file(segment.batch, segment).await?;
-            let (archive, hash) = (archive.clone(), segment.file.clone());
-            text = self
-                .on_pool(move || Ok(archive.unpack(hash.as_bytes(), stored)?))
-                .await?;
-        }
-        let Some(text) = text else {
-            return Err(archive
-                .mark_damaged(segment.batch, base, segment)
-                .await
-                .into());
-        };
-        self.files.lock().insert(&segment.file, text.clone());
-        let part = text
-            .get(segment.offset as usize..)
-            .and_then(|it| it.get(..segment.len as usize));
-        Ok(text.slice_ref(part.ok_or_else(malformed)?))
-    }
-
     async fn propose_pending(&self, receivers: &mut [Receiver], series: Series, replay: &Replay) {
         let mut proposals = Vec::new();
         for receiver in receivers.iter_mut().filter(|it| !it.pending.0.is_empty()) {
@@ -178,21 +141,10 @@ impl ArchiveService {
     }
 }
 
-impl FileCache {
-    fn take(&mut self, hash: &str) -> Option<Bytes> {
-        Some(
-            self.0
-                .remove(self.0.iter().rposition(|it| it.0 == hash)?)?
-                .1,
-        )
-    }
-
-    fn insert(&mut self, hash: &str, text: Bytes) {
-        let mut bytes = text.len() + self.0.iter().map(|it| it.1.len()).sum::<usize>();
-        while let Some((_, oldest)) = self.0.pop_front_if(|_| bytes > CACHE_BYTES_MAX) {
-            bytes -= oldest.len();
-        }
-        self.0.push_back((hash.to_owned(), text));
+impl Receiver {
+    fn lacks(&self, segment: &Segment) -> bool {
+        self.outcome.is_ok()
+            && (self.led.state.replayed < position(segment) || planted(Mutant::ReplayRepeated))
     }
 }
 
@@ -257,6 +209,10 @@ impl Routes {
         }
         Ok(divided)
     }
+}
+
+fn position(segment: &Segment) -> ReplayPosition {
+    ReplayPosition(segment.batch << INDEX_BITS | (u64::from(segment.index) + 1))
 }
 
 fn clip(range: &KeyRange, start: &Bytes, end: &Bytes) -> KeyRange {

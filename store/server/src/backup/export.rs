@@ -20,10 +20,6 @@ use crate::serve::call::{Call, Destination};
 /// Timeout for taking a region's snapshot, including the handling of its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// A backup uses 1/N of a busy store's CPU. N grows with the write load, between these bounds.
-const CPU_DIVISOR_MIN: f64 = 40.0;
-const CPU_DIVISOR_MAX: f64 = 200.0;
-
 impl Call for ExportRegionRequest {
     type Service = BackupService;
 
@@ -75,7 +71,7 @@ impl BackupService {
         };
         let (mut written_bytes, mut pace, version) = (
             0,
-            Throttle::new(platform, CPU_DIVISOR_MIN..=CPU_DIVISOR_MAX),
+            Throttle::new(platform, &self.shared.cluster),
             Timestamp(request.timestamp),
         );
         let mut families =
@@ -97,15 +93,15 @@ impl BackupService {
                 continue;
             };
             while !pairs.is_finished() {
-                let (begun, keys) = (platform.now(), place.keys().clone());
+                let keys = place.keys().clone();
                 let turn = move || {
                     pairs.export_batch(&mut writer)?;
                     let full = (writer.is_full() || pairs.is_finished()).then(|| take(&mut writer));
                     Ok((pairs, writer, full.and_then(|it| it.finish(family, &keys))))
                 };
-                let finished;
-                (pairs, writer, finished) = self.on_pool(turn).await?;
-                pace.maybe_sleep(platform.now().saturating_sub(begun)).await;
+                let (finished, worked);
+                ((pairs, writer, finished), worked) = self.on_pool(pace.timed(turn)).await?;
+                pace.maybe_sleep(worked).await;
                 if let Some((file, contents)) = finished {
                     written_bytes += place.write_file(&file, contents).await?;
                     part.files.push(file);

@@ -30,6 +30,8 @@ pub struct ClusterState {
     /// The description with which this process registered.
     pub(crate) registration: OnceLock<metapb::Store>,
     wanted_replicas: AtomicU32,
+    /// The setting `backup_cpu_percent`, or 0 while it is unknown.
+    backup_cpu_percent: AtomicU32,
     placement_responds: AtomicBool,
     cluster_version: AtomicU32,
     knows_version: AtomicBool,
@@ -68,6 +70,7 @@ impl ClusterState {
             role: RoleFile::open(record.files()),
             registration: OnceLock::new(),
             wanted_replicas: AtomicU32::default(),
+            backup_cpu_percent: AtomicU32::default(),
             placement_responds: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
             knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
@@ -199,6 +202,15 @@ impl ClusterState {
 
     pub(crate) fn set_wanted_replicas(&self, wanted: u32) {
         self.wanted_replicas.store(wanted, Ordering::Relaxed);
+    }
+
+    /// Returns the setting `backup_cpu_percent`, if placement has reported it.
+    pub(crate) fn backup_cpu_percent(&self) -> Option<u32> {
+        Some(self.backup_cpu_percent.load(Ordering::Relaxed)).filter(|it| *it > 0)
+    }
+
+    pub(crate) fn set_backup_cpu_percent(&self, percent: u32) {
+        self.backup_cpu_percent.store(percent, Ordering::Relaxed);
     }
 
     /// Raises the cluster version. The new version must already be persisted.

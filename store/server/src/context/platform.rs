@@ -85,6 +85,10 @@ pub trait Runtime {
     fn backup_place_without_keys(&self, url: &str) -> Result<Location, tinykv_backup::Error>;
     /// Returns the number of processors.
     fn processors(&self) -> usize;
+    /// Returns the function that reads the processor time of its calling thread.
+    fn thread_clock(&self) -> fn() -> Duration {
+        || Duration::ZERO
+    }
 }
 
 /// The store's own replicas and engine.

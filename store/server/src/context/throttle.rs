@@ -1,40 +1,58 @@
-//! Limits an export to one part in N of the processors while the store is busy.
+//! Limits an export to its share of the processors while the store is busy.
+//!
+//! The share is one of processor time. An export that competes with writers takes longer for the same
+//! work, and sleeping in proportion to that would slow it twice.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::cluster::ClusterState;
 use super::platform::Platform;
-
-/// Number of recent writes per processor that increase N by one.
-const WRITES_PER_DIVISOR_STEP: f64 = 50.0;
 
 /// A store is busy if it has applied this many writes in the current and the previous second.
 const BUSY_WRITES: u64 = 100;
 
+/// The share while placement reports none, as that of an older release does.
+const CPU_PERCENT_DEFAULT: u32 = 25;
+
+const SECOND: Duration = Duration::from_secs(1);
+
 /// Throttles an export by sleeping between its turns while the store is busy.
 pub(crate) struct Throttle<'a> {
     platform: &'a dyn Platform,
+    cluster: &'a ClusterState,
     /// The engine's sequence number at the start of the previous and of the current second.
     sequences: [u64; 2],
     second_begun: Duration,
-    processors: f64,
-    /// The bounds of N, which grows with the write load.
-    divisors: RangeInclusive<f64>,
+    /// The time at which the turns so far are within their share.
+    repaid_at: Duration,
 }
 
-impl Throttle<'_> {
-    pub(crate) fn new(platform: &dyn Platform, divisors: RangeInclusive<f64>) -> Throttle<'_> {
+impl<'a> Throttle<'a> {
+    pub(crate) fn new(platform: &'a dyn Platform, cluster: &'a ClusterState) -> Throttle<'a> {
+        let now = platform.env().now();
         Throttle {
             platform,
-            divisors,
+            cluster,
             sequences: [platform.lsm().snapshot().sequence().0; 2],
-            second_begun: platform.env().now(),
-            processors: platform.processors() as f64,
+            second_begun: now,
+            repaid_at: now,
         }
     }
 
+    /// Wraps a turn's work, so that it also returns the processor time that it has used.
+    pub(crate) fn timed<T, E, W: FnOnce() -> Result<T, E>>(
+        &self,
+        work: W,
+    ) -> impl FnOnce() -> Result<(T, Duration), E> + use<T, E, W> {
+        let clock = self.platform.thread_clock();
+        move || {
+            let began = clock();
+            Ok((work()?, clock().saturating_sub(began)))
+        }
+    }
+
+    /// Sleeps after a turn that has used the processor time `worked`, if the export is ahead of its share.
     pub(crate) async fn maybe_sleep(&mut self, worked: Duration) {
-        const SECOND: Duration = Duration::from_secs(1);
         let (now, sequence) = (
             self.platform.env().now(),
             self.platform.lsm().snapshot().sequence().0,
@@ -42,14 +60,20 @@ impl Throttle<'_> {
         if now >= self.second_begun + SECOND {
             (self.sequences, self.second_begun) = ([self.sequences[1], sequence], now);
         }
-        let writes = sequence.saturating_sub(self.sequences[0]);
-        if writes >= BUSY_WRITES {
-            let parts = (writes as f64 / self.processors / WRITES_PER_DIVISOR_STEP)
-                .clamp(*self.divisors.start(), *self.divisors.end());
-            let factor = (parts / self.processors - 1.0).max(0.0);
-            self.platform
-                .sleep(worked.mul_f64(factor).min(SECOND))
-                .await;
+        if sequence.saturating_sub(self.sequences[0]) < BUSY_WRITES {
+            self.repaid_at = now;
+            return;
         }
+        let percent = self
+            .cluster
+            .backup_cpu_percent()
+            .unwrap_or(CPU_PERCENT_DEFAULT);
+        let pairs = self.platform.processors().max(2) as f64 / 2.0;
+        let due = worked.div_f64(f64::from(percent) / 100.0 * pairs);
+        // A long wait for the storage earns no more than a short burst.
+        self.repaid_at = (self.repaid_at + due).max(now.saturating_sub(SECOND));
+        self.platform
+            .sleep(self.repaid_at.saturating_sub(now))
+            .await;
     }
 }

@@ -20,6 +20,9 @@ const UNFINISHED: &str = "unfinished";
 /// A base is due once the batches after the last one exceed both its size and this.
 const BATCH_BYTES_MIN: u64 = 1 << 30;
 
+/// A base in progress is saved less often as it grows, by one interval for this many segments.
+const SEGMENTS_PER_SAVE_INTERVAL: usize = 20_000;
+
 /// The number of checks after which the whole archive is listed again, to find missing batches.
 const CHECKS_PER_LISTING: usize = 720;
 
@@ -38,6 +41,8 @@ impl Primary<'_> {
     async fn review(&self) -> Result<(), Error> {
         let (coordinator, newest) = (self.coordinator, self.written.borrow().number);
         let archive = coordinator.open(&self.target.url).await?;
+        // This marks the bases whose files the storage has expired.
+        archive.offers().await?;
         let catalog = archive.catalog().await?;
         let mut windows = catalog.windows();
         let current = windows.pop_if(|it| it.end >= newest);
@@ -66,7 +71,7 @@ impl Primary<'_> {
         let due_bytes =
             archive.batch(base.usable).await?.total_bytes + base.bytes.max(BATCH_BYTES_MIN);
         let keep = self.target.keep_ms.saturating_mul(1 << LOGICAL_BITS);
-        let interval = (coordinator.timing.base.as_millis() as u64) << LOGICAL_BITS;
+        let interval = self.base_interval_ms() << LOGICAL_BITS;
         let mut prune_at = coordinator.host.now();
         for _ in 0..CHECKS_PER_LISTING {
             let (archive, written) = (
@@ -97,15 +102,18 @@ impl Primary<'_> {
                 }
                 prune_at = coordinator.host.now() + coordinator.timing.idle_batch;
             }
-            if written.total_bytes >= due_bytes
-                || written.timestamp >= base.timestamp + interval.min(keep)
-            {
+            if written.total_bytes >= due_bytes || written.timestamp >= base.timestamp + interval {
                 return self.write_base(&archive, &archive.catalog().await?).await;
             }
             coordinator.on_success(Activity::Base);
             coordinator.host.sleep(coordinator.timing.batch).await;
         }
         Ok(())
+    }
+
+    /// Returns the longest time between two bases. Each is needed for that time plus the archive's history.
+    fn base_interval_ms(&self) -> u64 {
+        (self.coordinator.timing.base.as_millis() as u64).min(self.target.keep_ms / 2)
     }
 
     /// Writes a base, or completes the one that an earlier attempt has begun.
@@ -116,6 +124,7 @@ impl Primary<'_> {
                 && catalog.bases.iter().all(|other| other.after < it.after)
                 && catalog.batches.last() == Some(&catalog.reach(it.after))
         };
+        archive.place.renew_marker().await?;
         let unfinished = archive.read(UNFINISHED).await?.filter(is_current);
         let base = unfinished.unwrap_or_else(|| Base {
             series,
@@ -132,9 +141,15 @@ impl Primary<'_> {
 
     async fn export(&self, archive: &Archive, base: Base) -> Result<Base, Error> {
         let coordinator = self.coordinator;
+        // No file may be needed once it is twice as old as the history. A quarter is left for delays.
+        let age_ms_max = self.target.keep_ms / 4 * 3 - self.base_interval_ms();
+        let wall_ms = coordinator.known.lock().wall_ms;
+        let export = ExportBase {
+            rewrite_before_ms: wall_ms.saturating_sub(age_ms_max),
+        };
         let request = ArchiveRequest {
             spans: base.missing.clone(),
-            ..coordinator.request(&self.target.url, Step::ExportBase(ExportBase {}))
+            ..coordinator.request(&self.target.url, Step::ExportBase(export))
         };
         let base = Mutex::new(base);
         let on_done = &mut |response: ArchiveResponse| {
@@ -150,10 +165,9 @@ impl Primary<'_> {
         };
         let keep_saving = async {
             loop {
-                coordinator
-                    .host
-                    .sleep(coordinator.timing.idle_batch / 2)
-                    .await;
+                let intervals = 1 + base.lock().segments.len() / SEGMENTS_PER_SAVE_INTERVAL;
+                let interval = coordinator.timing.idle_batch / 2;
+                coordinator.host.sleep(interval * intervals as u32).await;
                 save().await;
             }
         };

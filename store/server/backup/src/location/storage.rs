@@ -17,7 +17,7 @@ use super::Location;
 use crate::error::{Error, root_cause};
 
 /// Maximum size of a file that is read, enough for a manifest of about a million regions.
-const FILE_BYTES_MAX: u64 = 256 << 20;
+pub const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The time limit of a request to a directory. A bucket's client has the same.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);

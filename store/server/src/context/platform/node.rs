@@ -65,6 +65,10 @@ impl Runtime for NodePlatform {
         std::thread::available_parallelism().map_or(1, usize::from)
     }
 
+    fn thread_clock(&self) -> fn() -> Duration {
+        tinykv_lua::thread_time
+    }
+
     fn env(&self) -> &dyn Env {
         self.env.as_ref()
     }

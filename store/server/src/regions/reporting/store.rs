@@ -174,6 +174,9 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     context.cluster.set_has_archive(answer.has_archive);
     let role = answer.role.clone().unwrap_or_default();
     context.cluster.role.on_response(role);
+    context
+        .cluster
+        .set_backup_cpu_percent(answer.backup_cpu_percent);
     context.split_requests.replace(&answer.load_splits);
     if answer.move_bytes_per_s > 0 {
         context.platform.limit_snapshots(answer.move_bytes_per_s);
