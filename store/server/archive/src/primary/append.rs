@@ -1,6 +1,7 @@
 //! Writes one batch.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 
 use bytes::Bytes;
 use prost::Message;
@@ -9,7 +10,7 @@ use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{
-    ArchiveRequest, Batch, Cut, ExportChanges, KeyUse, Period, Segment, Target,
+    ArchiveRequest, Batch, Cut, ExportChanges, KeyUse, Period, Segment, Span, Target,
 };
 use tinykv_proto::placement::ArchiveRecordRequest;
 
@@ -17,7 +18,7 @@ use super::batches::to_list;
 use super::{PendingCut, Primary};
 use crate::catalog::LOGICAL_BITS;
 use crate::coordinator::Activity;
-use crate::ranges::Positions;
+use crate::ranges::{Positions, subtract};
 use crate::{Archive, periods};
 
 /// A batch lists the periods of this many times the archive's history, which pruning may exceed.
@@ -37,6 +38,24 @@ pub(super) struct Tail {
     key_uses: Vec<KeyUse>,
     configuration: Option<Bytes>,
     pub(super) total_bytes: u64,
+}
+
+/// A batch that is being written. The next try after an error keeps the files that exist.
+pub(super) struct Draft {
+    cuts: Vec<PendingCut>,
+    /// The keys whose records are in files, and the segments of those.
+    done: Vec<Span>,
+    segments: Vec<Segment>,
+}
+
+impl Draft {
+    pub(super) fn new(cuts: Vec<PendingCut>) -> Draft {
+        Draft {
+            cuts,
+            done: Vec::new(),
+            segments: Vec::new(),
+        }
+    }
 }
 
 impl Tail {
@@ -60,25 +79,31 @@ impl Tail {
 
 impl Primary<'_> {
     /// Writes the next batch, and returns whether it continues the archive.
-    pub(super) async fn append(&self, tail: &mut Tail, cuts: &[PendingCut]) -> Result<bool, Error> {
+    pub(super) async fn append(&self, tail: &mut Tail, draft: &mut Draft) -> Result<bool, Error> {
         let (coordinator, number) = (self.coordinator, tail.number + 1);
-        let archive = coordinator.open(&self.target.url).await?;
+        let archive = coordinator.open_target(&self.target.url).await?;
         archive.place.check_encryption().await?;
         let mut positions = tail.positions.clone();
-        cuts.iter().for_each(|it| positions.advance(&it.changes));
+        draft
+            .cuts
+            .iter()
+            .for_each(|it| positions.advance(&it.changes));
         let changes = positions.changes_since(&tail.positions);
 
         // The files exist before any batch names them.
-        let segments = self.export_changes(tail, cuts, &positions).await?;
-        super::bases::check_keys(&archive, &segments)?;
+        self.export_changes(tail, draft, &positions).await?;
+        if let Err(error) = super::bases::check_keys(&archive, &draft.segments) {
+            *draft = Draft::new(take(&mut draft.cuts));
+            return Err(error);
+        }
         if planted(Mutant::TrimBeforeBatch) {
             self.trim(&changes).await;
         }
-        let mut batch = self.next_batch(tail, cuts, segments);
+        let mut batch = self.next_batch(tail, &draft.cuts, draft.segments.clone());
         add_key_uses(&mut batch, archive.place.keys().first_id());
 
         // The stores note the cut before any batch says that they have (B12).
-        let cut = cuts[cuts.len() - 1].cut;
+        let cut = batch.cuts[batch.cuts.len() - 1];
         if coordinator.cluster_version() >= FENCES_FROM {
             let stores = self.answered.lock().clone();
             batch.witnesses = coordinator.gather_witnesses(&stores, cut.timestamp).await;
@@ -116,13 +141,17 @@ impl Primary<'_> {
         Ok(true)
     }
 
-    /// Makes the leaders write their records up to `positions`. Returns the segments in the order of replay.
+    /// Makes the leaders write their records up to `positions`. Leaves the segments in the order of replay.
     async fn export_changes(
         &self,
         tail: &Tail,
-        cuts: &[PendingCut],
+        Draft {
+            cuts,
+            done,
+            segments,
+        }: &mut Draft,
         positions: &Positions,
-    ) -> Result<Vec<Segment>, Error> {
+    ) -> Result<(), Error> {
         let coordinator = self.coordinator;
         let export = ExportChanges {
             batch: tail.number + 1,
@@ -130,19 +159,22 @@ impl Primary<'_> {
             cuts: cuts.iter().map(|it| to_list(&it.changes)).collect(),
         };
         let request = ArchiveRequest {
-            spans: positions.changes_since(&tail.positions).spans(),
+            spans: subtract(
+                &positions.changes_since(&tail.positions).spans(),
+                done.clone(),
+            ),
             ..coordinator.request(&self.target.url, Step::ExportChanges(export))
         };
-        let mut segments = Vec::new();
         coordinator
             .sweep(Activity::Batch, &request, &mut |it| {
-                segments.extend(it.segments)
+                done.extend(it.done);
+                segments.extend(it.segments);
             })
             .await?;
         // The sort is stable, and regions with one version have no key in common.
         let ignores_version = planted(Mutant::ReplayIgnoresVersion);
         segments.sort_by_key(|it| (it.cut, if ignores_version { 0 } else { it.version }));
-        Ok(segments)
+        Ok(())
     }
 
     /// Returns the next batch, without its positions and the parts that other processes supply.

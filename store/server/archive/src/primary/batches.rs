@@ -9,7 +9,7 @@ use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Batch, PositionList};
 
-use super::append::Tail;
+use super::append::{Draft, Tail};
 use super::{PendingCut, Primary, WrittenBatch, push_cuts};
 use crate::Archive;
 use crate::coordinator::Activity;
@@ -17,6 +17,10 @@ use crate::ranges::Positions;
 
 /// Journals below this average size are trimmed only now and then, because each trim is a range delete.
 const TRIM_BYTES_MIN: u64 = 256 << 10;
+
+/// Maximum number of cuts with changes in a batch. The backlog of an outage thus becomes several batches,
+/// after each of which the journals shrink.
+const CHANGED_CUTS_MAX: usize = 32;
 
 /// The length of a fence's secret, in words of 64 bits.
 const SECRET_WORDS: usize = 4;
@@ -32,37 +36,20 @@ impl Primary<'_> {
         newest: Option<Batch>,
     ) -> Result<(), Error> {
         let (coordinator, mut tail) = (self.coordinator, Tail::new(number, newest));
-        let (mut cuts, mut checked_at) = (Vec::new(), Duration::ZERO);
+        let mut cuts = Vec::new();
         let (mut trimmed, mut trimmed_bytes, mut trim_at) =
             (Positions::default(), 0, Duration::ZERO);
-        loop {
-            self.has_new_cut.notified().await;
-            push_cuts(&mut cuts, take(&mut *self.pending.lock()));
-            let Some(&PendingCut { cut, began, .. }) = cuts.last() else {
-                continue;
-            };
-            let appended = if self.is_due(&cuts) {
-                self.maybe_draw_secret().await?;
-                self.append(&mut tail, &cuts).await
-            } else {
-                // An idle primary must notice a promotion too.
-                if began >= checked_at + coordinator.timing.batch {
-                    checked_at = began;
-                    if self.has_batch(tail.number + 1).await == Ok(true) {
-                        return Ok(());
-                    }
-                }
-                continue;
-            };
-            match appended {
-                Ok(true) if !cut.is_sealed => coordinator.on_success(Activity::Batch),
-                Ok(_) => return Ok(()),
-                Err(error) => {
-                    coordinator.back_off(Activity::Batch, &error).await;
-                    continue;
+        while let Some(due) = self.await_due_cuts(&mut cuts, tail.number).await {
+            let PendingCut { cut, began, .. } = due[due.len() - 1];
+            self.maybe_draw_secret().await?;
+            let mut draft = Draft::new(due);
+            loop {
+                match self.append(&mut tail, &mut draft).await {
+                    Ok(true) if !cut.is_sealed => break coordinator.on_success(Activity::Batch),
+                    Ok(_) => return Ok(()),
+                    Err(error) => coordinator.back_off(Activity::Batch, &error).await,
                 }
             }
-            (cuts, checked_at) = (Vec::new(), began);
             // The record precedes the trim, so that the loss of this batch is noticed.
             coordinator
                 .update(&|it| {
@@ -86,6 +73,34 @@ impl Primary<'_> {
                 trim_at = began + coordinator.timing.idle_batch;
             }
         }
+        Ok(())
+    }
+
+    /// Waits until a batch is due, and takes its cuts from the front of `cuts`. Returns `None` if another
+    /// process has written the batch after `number`.
+    async fn await_due_cuts(
+        &self,
+        cuts: &mut Vec<PendingCut>,
+        number: u64,
+    ) -> Option<Vec<PendingCut>> {
+        let (host, interval) = (self.coordinator.host, self.coordinator.timing.batch);
+        let mut check_at = host.now() + interval;
+        loop {
+            push_cuts(cuts, take(&mut *self.pending.lock()));
+            if !cuts.is_empty() && self.is_due(cuts) {
+                let mut changed = (0..cuts.len()).filter(|it| cuts[*it].changes.iter().len() > 0);
+                let len = changed.nth(CHANGED_CUTS_MAX).unwrap_or(cuts.len());
+                return Some(cuts.drain(..len).collect());
+            }
+            // An idle primary without a fence must notice a promotion too.
+            if host.now() >= check_at {
+                check_at = host.now() + interval;
+                if self.has_batch(number + 1).await == Ok(true) {
+                    return None;
+                }
+            }
+            self.has_new_cut.notified().await;
+        }
     }
 
     fn is_due(&self, cuts: &[PendingCut]) -> bool {
@@ -98,7 +113,10 @@ impl Primary<'_> {
         let interval = if has_changes {
             timing.batch
         } else {
-            timing.idle_batch
+            // A base needs a batch, and a short history needs frequent bases.
+            timing
+                .idle_batch
+                .min(Duration::from_millis(self.target.keep_ms / 4))
         };
         written.number == 0
             || last.began + timing.cut / 2 >= written.began + interval
