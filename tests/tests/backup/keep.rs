@@ -17,6 +17,7 @@ async fn restore_keeps_values_written_before_its_write_pass() {
 
     let place = Location::open(url.as_str().expect("a URL")).expect("a place");
     let restore = Restore {
+        nearby: &place,
         cluster: &Cluster::new(Link::new(&cluster.placements(), PATIENCE)),
         manifest: &place.manifest(None).await.expect("a backup"),
         place: &place,

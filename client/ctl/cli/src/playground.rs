@@ -176,7 +176,8 @@ async fn supervise(
     let memory = system_budget() / planned.len() as u64;
     let memory = memory.max(BUDGET_MIN);
     for planned in planned {
-        let process = Process::start(planned.clone(), memory).map_err(Failure::Refused)?;
+        let process = Process::start(planned.clone(), memory, process::Inherited::Settings)
+            .map_err(Failure::Refused)?;
         let resp = match &planned.resp_address {
             Some(address) => format!(", redis-cli at {address}"),
             None => String::new(),

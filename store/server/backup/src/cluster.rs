@@ -203,6 +203,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns the routing keys at which regions begin.
+    pub async fn borders(&self) -> Result<BTreeSet<RoutingKey>, Error> {
+        let regions = self.refresh().await?;
+        let starts = regions.iter().map(|it| it.meta.start_key.clone());
+        Ok(starts.map(RoutingKey::from_stored).collect())
+    }
+
     /// Reads or changes the record of the archive, and notes the addresses of the stores.
     pub async fn archive_record(
         &self,

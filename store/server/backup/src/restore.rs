@@ -39,6 +39,8 @@ pub struct Restore<'a> {
     pub cluster: &'a Cluster,
     /// The backup's location.
     pub place: &'a Location,
+    /// A location with the same files, from which this process reads them itself.
+    pub nearby: &'a Location,
     /// The backup's manifest.
     pub manifest: &'a Manifest,
     /// The prefix that selects keys in the backup.

@@ -16,6 +16,28 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The environment variable that sets a process's memory budget.
 const MEMORY_VARIABLE: &str = "TINYKV_MEMORY";
 
+/// The settings in the environment that reach a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Inherited {
+    /// All but the certificates. They are the user's own, and may belong to another cluster.
+    Settings,
+    /// Only those that give access to backups. The others may be those of a real process, as in its container.
+    BackupAccess,
+}
+
+impl Inherited {
+    fn excludes(self, variable: &str) -> bool {
+        match self {
+            Inherited::Settings => {
+                ["TINYKV_TLS_CA", "TINYKV_TLS_CERT", "TINYKV_TLS_KEY"].contains(&variable)
+            }
+            Inherited::BackupAccess => {
+                variable.starts_with("TINYKV_") && !variable.starts_with("TINYKV_BACKUP_")
+            }
+        }
+    }
+}
+
 /// A process of the playground.
 #[derive(Debug)]
 pub(crate) struct Process {
@@ -27,7 +49,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// Starts this binary in the planned role, with its output redirected to its log. The memory
-    /// budget is `memory` bytes unless the environment sets one.
+    /// budget is `memory` bytes unless an inherited setting gives one.
     ///
     /// The child gets its own process group, so that Ctrl-C reaches only the playground, which then
     /// stops the children in order. If the playground dies without doing so, the kernel terminates
@@ -35,7 +57,11 @@ impl Process {
     ///
     /// # Errors
     /// Returns a user-facing message if the log cannot be opened or the process cannot be started.
-    pub(crate) fn start(planned: ProcessConfig, memory: u64) -> Result<Process, String> {
+    pub(crate) fn start(
+        planned: ProcessConfig,
+        memory: u64,
+        inherited: Inherited,
+    ) -> Result<Process, String> {
         let describe = |error: std::io::Error| format!("{}: {error}", planned.name);
         let log = OpenOptions::new()
             .create(true)
@@ -50,12 +76,12 @@ impl Process {
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
-        // The inherited variables name the user's own certificate, which may belong to another
-        // cluster.
-        for variable in ["TINYKV_TLS_CA", "TINYKV_TLS_CERT", "TINYKV_TLS_KEY"] {
-            command.env_remove(variable);
+        for (variable, _) in std::env::vars_os() {
+            if inherited.excludes(&variable.to_string_lossy()) {
+                command.env_remove(variable);
+            }
         }
-        if std::env::var_os(MEMORY_VARIABLE).is_none() {
+        if inherited.excludes(MEMORY_VARIABLE) || std::env::var_os(MEMORY_VARIABLE).is_none() {
             command.env(MEMORY_VARIABLE, memory.to_string());
         }
         command.envs(Keys::file().map(|path| (KEY_FILE_VAR, path)));

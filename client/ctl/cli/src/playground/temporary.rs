@@ -40,7 +40,7 @@ pub(crate) async fn with_temporary_cluster<T>(
     let memory = BUDGET_MIN.max(system_budget() / 4);
     let started = planned
         .into_iter()
-        .map(|planned| Process::start(planned, memory));
+        .map(|planned| Process::start(planned, memory, super::process::Inherited::BackupAccess));
     let mut processes = started
         .collect::<Result<Vec<_>, _>>()
         .map_err(Failure::Refused)?;

@@ -117,7 +117,7 @@ impl KeyReader<'_> {
     /// Reads until there is a key or no file is left.
     async fn fill(&mut self) -> Result<(), Error> {
         let Restore {
-            place,
+            nearby: place,
             prefix,
             new_prefix,
             ..

@@ -3,6 +3,8 @@
 mod lifecycle;
 mod options;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -143,20 +145,13 @@ async fn verify(archive: &Archive, global: &Global) -> Result<(), Failure> {
             archive.place.url()
         )));
     }
-    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-    let dir = tempfile::Builder::new()
-        .prefix("tinykv-verify-")
-        .permissions(private)
-        .tempdir();
-    let dir = dir.map_err(|error| {
-        Failure::Refused(format!("cannot create a temporary directory: {error}"))
-    })?;
-    let place = Location::open(&dir.path().to_string_lossy())?;
     let point = past::find(archive, Moment::Latest).await?;
-    let backup = Box::pin(past::back_up(archive, point, Bytes::new(), &place)).await?;
+    let backup = Box::pin(past::back_up(archive, point, Bytes::new(), BTreeSet::new())).await;
+    let backup =
+        backup.map_err(|it| it.with_line("all files are whole, but no state was rebuilt"))?;
     let (time, keys) = (
         format_ms(wall_ms(&point.cut)),
-        manifest::files(&backup).map(|it| it.keys).sum(),
+        manifest::files(&backup.manifest).map(|it| it.keys).sum(),
     );
     global.show(
         &json!({"time": time, "keys": keys, "gaps": new_series.len()}),

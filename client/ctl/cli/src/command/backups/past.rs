@@ -1,10 +1,15 @@
 //! Turns a past state of an archive into a backup, by way of a temporary standby.
 
+mod space;
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use tempfile::TempDir;
 use tinykv_archive::periods::wall_ms;
 use tinykv_archive::{Archive, Moment, RestorePoint, Timing, orders};
 use tinykv_backup::{Error, Location, manifest};
@@ -12,6 +17,7 @@ use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::output;
 use tinykv_console::progress::Progress;
+use tinykv_keys::RoutingKey;
 use tinykv_proto::archive::{Inspect, Promotion, Role};
 use tinykv_proto::backup::{Manifest, StartRequest};
 use tinykv_proto::placement::Configuration;
@@ -62,19 +68,35 @@ pub(super) async fn find(archive: &Archive, moment: Moment) -> Result<RestorePoi
     archive.find(moment, &Timing::STANDARD).await
 }
 
-/// Writes a backup to `place` that has at least the keys with `prefix`, and returns it under the cut's time.
+/// A backup of a past state in a temporary directory.
+pub(super) struct PastBackup {
+    pub(super) place: Location,
+    pub(super) manifest: Manifest,
+    _dir: TempDir,
+}
+
+/// Makes a backup that has at least the keys with `prefix`, under the cut's timestamp. None of its files
+/// crosses one of `borders`.
 pub(super) async fn back_up(
     archive: &Archive,
     point: RestorePoint,
     prefix: Bytes,
-    place: &Location,
-) -> Result<Manifest, Failure> {
+    borders: BTreeSet<RoutingKey>,
+) -> Result<PastBackup, Failure> {
+    let dir = tempfile::Builder::new()
+        .prefix("tinykv-past-")
+        .permissions(PermissionsExt::from_mode(0o700))
+        .tempdir()
+        .map_err(|it| Failure::Refused(format!("cannot create a temporary directory: {it}")))?;
+    space::check(archive, point, &prefix).await?;
+    let place = Location::open(&dir.path().to_string_lossy())?;
     output::print_note(&format!(
         "rebuilding the state of {} in a temporary cluster",
         manifest::format_ms(wall_ms(&point.cut))
     ));
     let work = async |link: Link| {
         let site = Site::connect(link).await?;
+        site.cluster.split_at(borders).await?;
         let (mut prefixes, mut missing) = (Vec::new(), vec![prefix]);
         // The outcome of a lock may depend on keys outside the prefix, whose locks may name further keys.
         while !missing.is_empty() {
@@ -109,11 +131,17 @@ pub(super) async fn back_up(
         bar.finish();
         done
     };
-    playground::with_temporary_cluster(work).await?;
-    Ok(Manifest {
+    let done = playground::with_temporary_cluster(work).await;
+    done.map_err(space::explain)?;
+    let manifest = Manifest {
         timestamp: point.cut.timestamp,
         configuration: configuration(archive, point.batch).await?,
         ..place.manifest(None).await?
+    };
+    Ok(PastBackup {
+        place,
+        manifest,
+        _dir: dir,
     })
 }
 
@@ -128,6 +156,14 @@ pub(super) async fn configuration(
         .and_then(|it| Configuration::decode(it.configuration?).ok()))
 }
 
+/// Returns the approximate size of the changes between a cut and its base.
+async fn changed_bytes(archive: &Archive, point: RestorePoint) -> Result<u64, Error> {
+    // The base's last batch serves as its start, because the one before may need a retired key.
+    let before = archive.batch(point.base.usable).await?.total_bytes;
+    let after = archive.batch(point.batch).await?.total_bytes;
+    Ok(after.saturating_sub(before))
+}
+
 async fn load(
     site: &Site,
     archive: &Archive,
@@ -135,14 +171,7 @@ async fn load(
     prefixes: &[Bytes],
 ) -> Result<(), Failure> {
     let (until, base) = (point.cut.timestamp, point.base);
-    // The base's last batch serves as its start, because the one before may need a retired key.
-    let before = archive.batch(base.usable).await?.total_bytes;
-    let total = base.bytes
-        + archive
-            .batch(point.batch)
-            .await?
-            .total_bytes
-            .saturating_sub(before);
+    let total = base.bytes + changed_bytes(archive, point).await?;
     site.order(&|it| {
         orders::load(it, archive.place.url(), base, until, prefixes);
         Ok(())
@@ -160,6 +189,9 @@ async fn load(
             continue;
         }
         let failure = Failure::Refused(record.error);
+        if space::is_lacking(&failure) {
+            break Err(failure);
+        }
         // The standby marks damage, which changes the restorable times.
         match find(archive, Moment::Cut(until)).await {
             Err(error) => break Err(failure.with_line(&error.to_string())),

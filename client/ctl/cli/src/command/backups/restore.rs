@@ -51,36 +51,48 @@ impl RestoreCommand {
             global.parse_key(self.to.as_ref().unwrap_or(&self.prefix))?,
         );
         let cluster = Cluster::new(global.link());
-        let restore_from = async |place: &Location, manifest: &Manifest, time: Option<String>| {
+        let restore_from = async |[place, nearby]: [&Location; 2], manifest: &Manifest, time| {
             let restore = Restore {
                 cluster: &cluster,
                 place,
+                nearby,
                 manifest,
                 prefix: prefix.clone(),
-                new_prefix,
+                new_prefix: new_prefix.clone(),
             };
             Box::pin(self.restore(&restore, time, global)).await
         };
         let Some(PastTime(moment)) = self.at else {
             let (place, backup) = self.backup.open().await?;
-            return with_read_protection(&place, restore_from(&place, &backup, None)).await;
+            return with_read_protection(&place, restore_from([&place; 2], &backup, None)).await;
         };
         // A wrong address must not show only after the long part.
         cluster.link().leader().await?;
+        // A file that crosses a region's border would be downloaded for each side.
+        let mut borders = cluster.borders().await?;
+        borders.retain(|it| prefix == new_prefix && it.as_bytes().starts_with(&prefix));
         let archive = Archive::open(Location::open(self.backup.url())?).await?;
         let folder = format!("restores/{:016x}", tinykv_backup::random_id());
         let place = Location::open(&format!("{}/{folder}", archive.place.url()))?;
         let restored = with_read_protection(&archive.place, async {
             let point = past::find(&archive, moment).await?;
-            let backup = Box::pin(past::back_up(&archive, point, prefix.clone(), &place)).await;
-            let backup = backup.map_err(|it| it.with_line("nothing was restored"))?;
+            let backup = async {
+                let backup =
+                    Box::pin(past::back_up(&archive, point, prefix.clone(), borders)).await?;
+                backup.place.copy_files(&backup.manifest, &place).await?;
+                Ok::<_, Failure>(backup)
+            };
+            let backup = backup
+                .await
+                .map_err(|it| it.with_line("nothing was restored"))?;
             let time = manifest::format_ms(wall_ms(&point.cut));
             // `10m-ago` and `latest` would select another cut.
             let advice = match moment {
                 Moment::Cut(_) => "the same command selects this state again".to_owned(),
                 _ => format!("to select this state again, give --at {time}"),
             };
-            let restored = restore_from(&place, &backup, Some(time)).await;
+            let restored =
+                restore_from([&place, &backup.place], &backup.manifest, Some(time)).await;
             if self.dry_run && restored.is_ok() {
                 output::print_note(&advice);
             }

@@ -27,6 +27,7 @@ async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<
         let restore = Restore {
             cluster: &cluster,
             place,
+            nearby: place,
             manifest: backup,
             prefix: Bytes::new(),
             new_prefix: Bytes::new(),
