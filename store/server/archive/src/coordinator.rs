@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tinykv_backup::Error;
+use tinykv_backup::{Error, HostFuture};
 use tinykv_command::archive::Mode;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Enter, Record, Role, Span};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 
-use crate::{Archive, Fence, Host, HostFuture, Timing, orders};
+use crate::{Archive, Fence, Host, Timing, orders};
 
 /// Maximum length of a reported problem, in characters.
 const ERROR_CHARS_MAX: usize = 2048;

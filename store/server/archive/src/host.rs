@@ -3,24 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use tinykv_backup::{Error, Location};
+use tinykv_backup::{Error, HostFuture, Location, Runtime};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 
 use crate::ranges::Positions;
 
-/// A call of a [`Host`].
-pub type HostFuture<'a, T> = BoxFuture<'a, Result<T, Error>>;
-
 /// The clock, the cluster and the storage.
-pub trait Host: Send + Sync {
-    /// Returns the monotonic time.
-    fn now(&self) -> Duration;
-
-    /// Sleeps for `time`.
-    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()>;
-
+pub trait Host: Runtime {
     /// Calls placement.
     fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse>;
 
@@ -35,9 +25,6 @@ pub trait Host: Send + Sync {
 
     /// Opens a location even if the keys cannot be read.
     fn open_without_keys(&self, url: &str) -> Result<Location, Error>;
-
-    /// Returns a number that no other process can predict.
-    fn random(&self) -> u64;
 
     /// Runs `work` under a lock of the location.
     fn with_lock<'a>(

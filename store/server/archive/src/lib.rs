@@ -63,7 +63,7 @@ pub use coordinator::Coordinator;
 pub use fence::Fence;
 pub use files::Archive;
 pub use history::Witnessed;
-pub use host::{Host, HostFuture, Lock, Timing};
+pub use host::{Host, Lock, Timing};
 pub use offers::Offer;
 pub use search::{Moment, RestorePoint};
 pub use segments::SegmentWriter;

@@ -1,4 +1,4 @@
-//! The coordinator's view of regions and stores. Its calls can take minutes, so they do not share
+//! A real cluster's regions and stores, as a coordinator's [`Host`]. Its calls can take minutes, so they do not share
 //! the client's routes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,88 +6,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_client::placement::Link;
-use tinykv_client::retry::Failure;
-use tinykv_client::wire::{Ask, verdict};
+use tinykv_keys::RoutingKey;
 use tinykv_keys::cluster_version::ENCRYPTION_FROM;
-use tinykv_keys::{Bounds, RoutingKey};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup::backup_client::BackupClient;
-use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
+use tinykv_proto::backup::{
+    ExportRegionRequest, ExportRegionResponse, MomentRequest, MomentResponse, Progress,
+    RemoveOthersRequest, RemoveOthersResponse, RestoreFileRequest, RestoreFileResponse,
+    StartRequest, WatchRequest,
+};
+use tinykv_proto::metapb;
+use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{
     AddOperatorRequest, ArchiveRecordRequest, ArchiveRecordResponse, Configuration,
     ExportConfigurationRequest, KeepPrefixRequest, OverviewRequest, SplitAtKeys,
 };
-use tinykv_proto::{kvrpcpb, metapb};
 use tinykv_tls::{Channel, Recipient};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Error, root_cause};
+use crate::retry::{no_leader, with_retries};
+use crate::{Host, HostFuture, Location, Region, Runtime, SystemRuntime};
 
 /// Timeout for processing one region or file. A dead store is detected sooner, through its
 /// connection.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// Maximum duration of consecutive failed attempts. It is long enough to outlast a bucket outage of
-/// a minute or two.
-const STALL_TIME_MAX: Duration = Duration::from_secs(180);
-
 /// Maximum number of keys per split request, as limited by the placement driver.
 const SPLIT_KEYS_MAX: usize = 64;
-
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A coordinator's connections to the placement driver and the stores, with a cached list of
 /// regions.
 #[derive(Debug)]
 pub struct Cluster {
-    pub(crate) link: Link,
+    link: Link,
     stores: Mutex<BTreeMap<u64, (String, BackupClient<Channel>)>>,
     regions: Mutex<Arc<[Region]>>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Region {
-    pub(crate) meta: metapb::Region,
-    /// The leader, or all zeros if there is none.
-    pub(crate) leader: metapb::Peer,
-    /// Estimated size in bytes; at least 1.
-    pub(crate) size: u64,
-    /// Whether it has no majority, or only damaged replicas.
-    pub(crate) is_unavailable: bool,
-}
-
-impl Region {
-    pub(crate) fn bounds(&self) -> Bounds<'_> {
-        Bounds::new(&self.meta.start_key, &self.meta.end_key)
-    }
-
-    pub(crate) fn context(&self) -> Option<kvrpcpb::Context> {
-        Some(kvrpcpb::Context {
-            region_id: self.meta.id,
-            region_epoch: self.meta.region_epoch,
-            peer: Some(self.leader),
-            ..kvrpcpb::Context::default()
-        })
-    }
-
-    /// Returns the leader's response, or the reason it did not serve the call.
-    pub(crate) fn check_response<A: Ask>(
-        &self,
-        answer: Result<Response<A::Response>, Status>,
-    ) -> Result<A::Response, Error> {
-        let store = self.leader.store_id;
-        verdict::<A>(into_message(store, answer)?).map_err(|failure| match failure {
-            Failure::Refused { message } => Error::Refused(format!("store {store}: {message}")),
-            failure => Error::Unavailable(format!(
-                "region {} on store {store}: {failure}",
-                self.meta.id
-            )),
-        })
-    }
 }
 
 impl Cluster {
@@ -111,39 +70,12 @@ impl Cluster {
         self.refresh().await?;
         // Placement checks the cluster version, because an older store would ignore the request.
         self.configuration(request).await?;
-        with_retries(|| self.start_once(request)).await
-    }
-
-    /// Returns the users and settings that the backup should include, if any.
-    pub(crate) async fn configuration(
-        &self,
-        request: &StartRequest,
-    ) -> Result<Option<Configuration>, Error> {
-        if !request.with_users && !request.with_settings {
-            return Ok(None);
-        }
-        let request = ExportConfigurationRequest {
-            header: None,
-            with_users: request.with_users,
-            with_settings: request.with_settings,
-        };
-        Ok(self.link.call_until_answered(request).await?.configuration)
+        with_retries(self, || self.start_once(request)).await
     }
 
     /// Fails if the cluster version is below `needed`. `subject` is the plural that needs it.
     pub async fn require_version(&self, needed: u32, subject: &str) -> Result<(), Error> {
-        let version = self
-            .link
-            .call_until_answered(OverviewRequest::default())
-            .await?
-            .cluster_version;
-        if version < needed {
-            return Err(Error::Refused(format!(
-                "{subject} need cluster version {needed}, and this cluster has {version}: upgrade \
-                 it, then run `tinykv-ctl config set cluster_version {needed}`"
-            )));
-        }
-        Ok(())
+        <dyn Host>::require_version(self, needed, subject).await
     }
 
     /// Like `start`, but without retries.
@@ -235,17 +167,8 @@ impl Cluster {
         )
     }
 
-    /// Returns the regions as of the last refresh, in key order.
-    pub(crate) fn regions(&self) -> Arc<[Region]> {
-        self.regions.lock().clone()
-    }
-
-    pub(crate) fn store_count(&self) -> usize {
-        self.stores.lock().len()
-    }
-
     /// Fetches all regions and stores from the placement driver.
-    pub(crate) async fn refresh(&self) -> Result<Arc<[Region]>, Error> {
+    async fn fetch_regions(&self) -> Result<Arc<[Region]>, Error> {
         let (mut regions, mut start_key) = (Vec::<Region>::new(), Bytes::new());
         loop {
             let request = OverviewRequest {
@@ -278,7 +201,7 @@ impl Cluster {
         Ok(self.regions())
     }
 
-    pub(crate) fn store(&self, id: u64) -> Result<BackupClient<Channel>, Error> {
+    fn store(&self, id: u64) -> Result<BackupClient<Channel>, Error> {
         let client = self
             .stores
             .lock()
@@ -304,54 +227,128 @@ impl Cluster {
     }
 }
 
-/// A retry policy that delays each retry and gives up after a long run of failures.
-#[derive(Debug, Default)]
-pub(crate) struct RetryPolicy {
-    since: Option<Instant>,
+impl Runtime for Cluster {
+    fn now(&self) -> Duration {
+        SystemRuntime.now()
+    }
+
+    fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
+        SystemRuntime.sleep(time)
+    }
+
+    fn random(&self) -> u64 {
+        SystemRuntime.random()
+    }
 }
 
-impl RetryPolicy {
-    pub(crate) async fn wait(&mut self, error: Error) -> Result<(), Error> {
-        let (Error::Unavailable(reason) | Error::Outage(reason)) = error else {
-            return Err(error);
+impl Host for Cluster {
+    fn open(&self, url: &str) -> Result<Location, Error> {
+        Location::open(url)
+    }
+
+    fn cluster_id(&self) -> u64 {
+        self.link.cluster_id()
+    }
+
+    fn cluster_version(&self) -> HostFuture<'_, u32> {
+        Box::pin(async {
+            let overview = self.link.call_until_answered(OverviewRequest::default());
+            Ok(overview.await?.cluster_version)
+        })
+    }
+
+    fn timestamp(&self) -> HostFuture<'_, u64> {
+        let request = TsoRequest {
+            count: 1,
+            ..TsoRequest::default()
         };
-        if self.since.get_or_insert_with(Instant::now).elapsed() > STALL_TIME_MAX {
-            let seconds = STALL_TIME_MAX.as_secs();
-            return Err(Error::Unavailable(format!(
-                "no progress for {seconds} s ({reason}): see `tinykv-ctl status`"
-            )));
-        }
-        sleep(RETRY_INTERVAL).await;
-        Ok(())
+        Box::pin(async move {
+            let drawn = self.link.call_until_answered(request).await?.timestamp;
+            let drawn = drawn.unwrap_or_default();
+            Ok(((drawn.physical << 18) + drawn.logical).cast_unsigned())
+        })
     }
-}
 
-/// Retries `attempt` while it fails with a temporary error.
-pub(crate) async fn with_retries<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    let mut patience = RetryPolicy::default();
-    loop {
-        match attempt().await {
-            Err(error) => patience.wait(error).await?,
-            done => return done,
-        }
+    fn configuration<'a>(
+        &'a self,
+        request: &'a StartRequest,
+    ) -> HostFuture<'a, Option<Configuration>> {
+        Box::pin(async {
+            if !request.with_users && !request.with_settings {
+                return Ok(None);
+            }
+            let request = ExportConfigurationRequest {
+                header: None,
+                with_users: request.with_users,
+                with_settings: request.with_settings,
+            };
+            Ok(self.link.call_until_answered(request).await?.configuration)
+        })
     }
-}
 
-pub(crate) fn no_leader() -> Error {
-    Error::Unavailable("a region has no leader".to_owned())
+    fn hold(&self, request: UpdateServiceGcSafePointRequest) -> HostFuture<'_, ()> {
+        Box::pin(async { Ok(self.link.call(request).await.map(drop)?) })
+    }
+
+    fn refresh(&self) -> HostFuture<'_, Arc<[Region]>> {
+        Box::pin(self.fetch_regions())
+    }
+
+    fn regions(&self) -> Arc<[Region]> {
+        self.regions.lock().clone()
+    }
+
+    fn store_count(&self) -> usize {
+        self.stores.lock().len()
+    }
+
+    fn split(&self, borders: BTreeSet<RoutingKey>) -> HostFuture<'_, ()> {
+        Box::pin(self.split_at(borders))
+    }
+
+    fn export_region(
+        &self,
+        store: u64,
+        request: ExportRegionRequest,
+    ) -> HostFuture<'_, ExportRegionResponse> {
+        let request = with_long_timeout(request);
+        Box::pin(
+            async move { into_message(store, self.store(store)?.export_region(request).await) },
+        )
+    }
+
+    fn restore_file(
+        &self,
+        store: u64,
+        request: RestoreFileRequest,
+    ) -> HostFuture<'_, RestoreFileResponse> {
+        let request = with_long_timeout(request);
+        Box::pin(async move { into_message(store, self.store(store)?.restore_file(request).await) })
+    }
+
+    fn remove_others(
+        &self,
+        store: u64,
+        request: RemoveOthersRequest,
+    ) -> HostFuture<'_, RemoveOthersResponse> {
+        Box::pin(
+            async move { into_message(store, self.store(store)?.remove_others(request).await) },
+        )
+    }
+
+    fn moment(&self, store: u64, request: MomentRequest) -> HostFuture<'_, MomentResponse> {
+        Box::pin(async move { into_message(store, self.store(store)?.moment(request).await) })
+    }
 }
 
 /// Wraps `message` in a request with a long timeout.
-pub(crate) fn with_long_timeout<T>(message: T) -> Request<T> {
+fn with_long_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(CALL_TIME_MAX);
     request
 }
 
-pub(crate) fn into_message<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
+fn into_message<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
     answer.map(Response::into_inner).map_err(|status| {
         let reason = std::error::Error::source(&status)
             .map_or_else(|| status.message().to_owned(), root_cause);

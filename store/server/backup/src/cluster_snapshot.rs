@@ -11,9 +11,9 @@ use futures::future::join_all;
 use tinykv_proto::backup::{MomentRequest, MomentResponse, RawTransaction, Step};
 use tinykv_proto::metapb;
 
-use crate::cluster::{Cluster, Region, RetryPolicy, into_message};
 use crate::manifest::gaps;
-use crate::{Error, random_id};
+use crate::retry::RetryPolicy;
+use crate::{Error, Host, Region};
 
 /// A consistent set of snapshots, which the stores keep for a minute after the last step.
 #[derive(Debug, Default)]
@@ -31,36 +31,36 @@ pub struct ClusterSnapshot {
 
 impl ClusterSnapshot {
     /// Takes the snapshots for a backup at `timestamp`, or for a clone if `timestamp` is 0.
-    pub async fn capture(cluster: &Cluster, timestamp: u64) -> Result<ClusterSnapshot, Error> {
+    pub async fn capture(host: &dyn Host, timestamp: u64) -> Result<ClusterSnapshot, Error> {
         let mut patience = RetryPolicy::default();
         loop {
             let mut moment = ClusterSnapshot {
-                id: random_id(),
+                id: host.random(),
                 timestamp,
                 ..ClusterSnapshot::default()
             };
-            let Err(error) = moment.attempt(cluster).await else {
+            let Err(error) = moment.attempt(host).await else {
                 return Ok(moment);
             };
-            moment.release(cluster).await;
-            patience.wait(error).await?;
+            moment.release(host).await;
+            patience.wait(host, error).await?;
         }
     }
 
     /// Releases the snapshots.
-    pub async fn release(&self, cluster: &Cluster) {
-        let _expires_otherwise = self.step(cluster, Step::Release).await;
+    pub async fn release(&self, host: &dyn Host) {
+        let _expires_otherwise = self.step(host, Step::Release).await;
     }
 
-    async fn attempt(&mut self, cluster: &Cluster) -> Result<(), Error> {
-        let known = cluster.refresh().await?;
+    async fn attempt(&mut self, host: &dyn Host) -> Result<(), Error> {
+        let known = host.refresh().await?;
         self.stores = known.iter().map(|region| region.leader.store_id).collect();
-        self.step(cluster, Step::Prepare).await?;
-        self.step(cluster, Step::Pause).await?;
+        self.step(host, Step::Prepare).await?;
+        self.step(host, Step::Pause).await?;
         for (&store_id, captured) in self
             .stores
             .iter()
-            .zip(self.step(cluster, Step::Capture).await?)
+            .zip(self.step(host, Step::Capture).await?)
         {
             self.pause_us = self.pause_us.max(captured.pause_us);
             self.committed.extend(captured.committed);
@@ -89,7 +89,7 @@ impl ClusterSnapshot {
 
     pub(crate) async fn step(
         &self,
-        cluster: &Cluster,
+        host: &dyn Host,
         step: Step,
     ) -> Result<Vec<MomentResponse>, Error> {
         let request = MomentRequest {
@@ -97,10 +97,7 @@ impl ClusterSnapshot {
             step: step.into(),
             timestamp: self.timestamp,
         };
-        let ask = |store: u64| async move {
-            into_message(store, cluster.store(store)?.moment(request).await)
-        };
-        let calls: Vec<_> = self.stores.iter().copied().map(ask).collect();
+        let calls = Vec::from_iter(self.stores.iter().map(|it| host.moment(*it, request)));
         join_all(calls).await.into_iter().collect()
     }
 }

@@ -13,13 +13,12 @@ use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
 use tinykv_keys::cluster_version::ENCRYPTION_FROM;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
-use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
+use tinykv_proto::pdpb::UpdateServiceGcSafePointRequest;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Region, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::lock::{Holder, after_removals};
-use crate::{ClusterSnapshot, Error, Location, manifest};
+use crate::retry::{RetryPolicy, no_leader, with_retries};
+use crate::{ClusterSnapshot, Error, Host, Location, Region, manifest};
 
 const UNFINISHED: &str = "unfinished";
 
@@ -43,7 +42,7 @@ type ReusableParts = BTreeMap<(Bytes, Bytes), Part>;
 /// The coordinator of one backup.
 #[derive(Debug)]
 pub struct Job {
-    cluster: Arc<Cluster>,
+    host: Arc<dyn Host>,
     place: Location,
     timestamp: u64,
     skips_unavailable: bool,
@@ -55,39 +54,27 @@ pub struct Job {
 
 impl Job {
     /// Claims the backup location and allocates the backup's timestamp.
-    pub async fn new(cluster: Arc<Cluster>, request: &StartRequest) -> Result<Job, Error> {
+    pub async fn new(host: Arc<dyn Host>, request: &StartRequest) -> Result<Job, Error> {
         if request.skips_unavailable && request.is_one_moment {
             return Err(Error::Refused(
                 "a backup of one moment needs all regions".to_owned(),
             ));
         }
-        let place = Location::open(&request.url)?;
+        let place = host.open(&request.url)?;
         place
             .keys()
             .require(request.key_id, "the requested backup")?;
         if !place.keys().is_empty() {
-            cluster
-                .require_version(ENCRYPTION_FROM, "encrypted backups")
+            host.require_version(ENCRYPTION_FROM, "encrypted backups")
                 .await?;
         }
-        let drawn = cluster
-            .link
-            .call_until_answered(TsoRequest {
-                count: 1,
-                ..TsoRequest::default()
-            })
-            .await?;
-        let drawn = drawn.timestamp.unwrap_or_default();
-        let (timestamp, cluster_id) = (
-            ((drawn.physical << 18) + drawn.logical).cast_unsigned(),
-            cluster.link.cluster_id(),
-        );
+        let (timestamp, cluster_id) = (host.timestamp().await?, host.cluster_id());
         place.claim(cluster_id).await?;
         let manifest = Manifest {
             cluster_id,
             timestamp,
             is_one_moment: request.is_one_moment,
-            configuration: cluster.configuration(request).await?,
+            configuration: host.configuration(request).await?,
             ..Manifest::default()
         };
         let progress = Progress {
@@ -97,7 +84,7 @@ impl Job {
             ..Progress::default()
         };
         Ok(Job {
-            cluster,
+            host,
             place,
             timestamp,
             skips_unavailable: request.skips_unavailable,
@@ -128,7 +115,11 @@ impl Job {
 
     /// Checks that the backup location is writable.
     pub async fn check_writable(&self) -> Result<(), Error> {
-        match self.place.with_lock(Holder::Backup, async { Ok(()) }).await {
+        match self
+            .place
+            .with_lock(&*self.host, Holder::Backup, async { Ok(()) })
+            .await
+        {
             Err(Error::InUse(_)) => Ok(()),
             checked => checked,
         }
@@ -138,28 +129,32 @@ impl Job {
     /// already written.
     pub async fn run(&self) -> Result<(), Error> {
         self.set_gc_hold(HOLD_TTL_S).await;
-        let outcome = self.place.while_writing(Box::pin(self.write())).await;
+        let outcome = self
+            .place
+            .while_writing(&*self.host, Box::pin(self.write()))
+            .await;
         self.set_gc_hold(0).await;
         outcome
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let reusable = with_retries(|| self.reusable_parts()).await?;
+        let reusable = with_retries(&*self.host, || self.reusable_parts()).await?;
         let is_one_moment = self.manifest.lock().is_one_moment;
         let moment = if is_one_moment {
-            ClusterSnapshot::capture(&self.cluster, self.timestamp).await?
+            ClusterSnapshot::capture(&*self.host, self.timestamp).await?
         } else {
             ClusterSnapshot::default()
         };
         self.progress.lock().pause_us = moment.pause_us;
         let exported = tokio::select! {
+            biased;
             exported = self.export_all(&moment, &reusable) => exported,
             () = self.cancellation.notified() => Err(Error::Unavailable(
                 "some keys are unavailable, and a partial backup was started instead".to_owned(),
             )),
             never = self.keep_alive(&moment) => match never {},
         };
-        moment.release(&self.cluster).await;
+        moment.release(&*self.host).await;
         if exported.is_err() {
             self.save().await;
             return exported;
@@ -174,7 +169,11 @@ impl Job {
             .map(part)
             .collect();
         self.progress.lock().missing = missing;
-        after_removals(|| self.place.with_lock(Holder::Backup, self.finish())).await
+        after_removals(&*self.host, || {
+            self.place
+                .with_lock(&*self.host, Holder::Backup, self.finish())
+        })
+        .await
     }
 
     /// Writes the manifest after checking that all its files are present and undamaged.
@@ -205,10 +204,7 @@ impl Job {
             self.place.manifest(None).await.ok(),
             self.place.read_manifest(UNFINISHED).await.ok().flatten(),
         ];
-        let (found, cluster_id) = (
-            self.place.undamaged_files().await?,
-            self.cluster.link.cluster_id(),
-        );
+        let (found, cluster_id) = (self.place.undamaged_files().await?, self.host.cluster_id());
         let parts = earlier
             .into_iter()
             .flatten()
@@ -245,7 +241,7 @@ impl Job {
                 if let Error::Unavailable(reason) = &mut error {
                     *reason += "; --skip-unavailable saves all other keys";
                 }
-            } else if Instant::now() >= *skip_at.get_or_insert(Instant::now() + SKIP_DELAY) {
+            } else if self.host.now() >= *skip_at.get_or_insert(self.host.now() + SKIP_DELAY) {
                 return Ok(());
             }
             if self.progress().regions_done > done {
@@ -253,7 +249,7 @@ impl Job {
             } else {
                 self.progress.lock().waits_for = error.to_string();
             }
-            patience.wait(error).await?;
+            patience.wait(&*self.host, error).await?;
         }
     }
 
@@ -264,7 +260,7 @@ impl Job {
         reusable: &ReusableParts,
     ) -> Result<(), Error> {
         let tasks = match moment.id {
-            0 => self.tasks(&self.cluster.refresh().await?, moment),
+            0 => self.tasks(&self.host.refresh().await?, moment),
             _ => self.tasks(&moment.regions, moment),
         };
         let work = |tasks: Vec<Task>| async move {
@@ -290,7 +286,7 @@ impl Job {
 
     /// Returns whether ranges are missing, and no region could export any of them.
     fn is_blocked(&self) -> bool {
-        let (manifest, regions) = (self.manifest.lock(), self.cluster.regions());
+        let (manifest, regions) = (self.manifest.lock(), self.host.regions());
         let missing = manifest::missing(&manifest);
         let mut available = regions.iter().filter(|it| !it.is_unavailable);
         !regions.is_empty()
@@ -338,12 +334,8 @@ impl Job {
     ) -> Result<(), Error> {
         let previous = reusable.get(&(request.start_key.clone(), request.end_key.clone()));
         request.previous = previous.and_then(|part| part.stamp);
-        let answer = self
-            .cluster
-            .store(region.leader.store_id)?
-            .export_region(with_long_timeout(request))
-            .await;
-        let answer = region.check_response::<ExportRegionRequest>(answer)?;
+        let answer = self.host.export_region(region.leader.store_id, request);
+        let answer = region.check_response::<ExportRegionRequest>(answer.await?)?;
         for file in answer.part.iter().flat_map(|it| &it.files) {
             self.place.keys().require(
                 file.key_id,
@@ -368,8 +360,8 @@ impl Job {
 
     async fn keep_alive(&self, moment: &ClusterSnapshot) -> Infallible {
         loop {
-            tokio::time::sleep(SAVE_INTERVAL).await;
-            let _the_export_tells = moment.step(&self.cluster, Step::Keep).await;
+            self.host.sleep(SAVE_INTERVAL).await;
+            let _the_export_tells = moment.step(&*self.host, Step::Keep).await;
             tokio::join!(self.set_gc_hold(HOLD_TTL_S), self.save());
         }
     }
@@ -391,7 +383,7 @@ impl Job {
             ttl,
             safe_point: self.timestamp,
         };
-        if let Err(error) = self.cluster.link.call(request).await {
+        if let Err(error) = self.host.hold(request).await {
             tracing::warn!("the backup's hold on garbage collection is not updated: {error}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Data moves only between the stores and the [`Location`]. A coordinator only assigns the next range
 //! or file to each leader. For a [`Job`] the coordinator is a store, and for a [`Restore`] it is
-//! `tinykv-ctl`. The store side is in `store/server/src/backup`.
+//! `tinykv-ctl`. Both act only through a [`Host`], so the simulator runs them too. The store side is in `store/server/src/backup`.
 //!
 //! # Format
 //!
@@ -45,9 +45,11 @@ mod prune;
 
 mod cluster;
 mod cluster_snapshot;
+mod host;
 mod job;
 mod loss;
 mod restore;
+mod retry;
 
 #[cfg(test)]
 mod tests;
@@ -56,6 +58,7 @@ pub use cluster::Cluster;
 pub use cluster_snapshot::ClusterSnapshot;
 pub use encryption::{KEY_FILE_VAR, Keys};
 pub use error::Error;
+pub use host::{Host, HostFuture, Region, Runtime, SystemRuntime};
 pub use job::Job;
 pub use location::{FILE_BYTES_MAX, Location};
 pub use prune::{Removal, RemovalPlan};

@@ -14,9 +14,9 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use tinykv_proto::backup::{File, Manifest};
 
-use crate::cluster::with_retries;
 use crate::encryption::KEY_FILE_SETTING;
-use crate::{Error, Keys, manifest};
+use crate::retry::with_retries;
+use crate::{Error, Keys, SystemRuntime, manifest};
 use storage::Directory;
 
 pub use storage::FILE_BYTES_MAX;
@@ -285,7 +285,7 @@ impl Location {
     pub async fn copy_files(&self, backup: &Manifest, to: &Location) -> Result<(), Error> {
         let copy = |file| async move {
             let contents = self.read_file(file).await?;
-            with_retries(|| to.write_file(file, contents.clone())).await
+            with_retries(&SystemRuntime, || to.write_file(file, contents.clone())).await
         };
         let copies = Vec::from_iter(manifest::files(backup).map(copy));
         let copies = stream::iter(copies).buffer_unordered(COPIES_AT_ONCE);

@@ -13,10 +13,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::cluster::with_retries;
-use crate::{Error, Location, random_id};
+use crate::retry::with_retries;
+use crate::{Error, Location, Runtime, SystemRuntime};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -52,20 +51,25 @@ impl Holder {
         all.into_iter().find(|it| name.starts_with(it.prefix()))
     }
 
-    fn new_name(self) -> String {
-        format!("locks/{}{:016x}", self.prefix(), random_id())
+    fn new_name(self, runtime: &dyn Runtime) -> String {
+        format!("locks/{}{:016x}", self.prefix(), runtime.random())
     }
 }
 
 /// Like [`with_retries`], but also retries while a removal holds its lock.
-pub(crate) async fn after_removals<F>(attempt: impl Fn() -> F) -> Result<(), Error>
+pub(crate) async fn after_removals<F>(
+    runtime: &dyn Runtime,
+    attempt: impl Fn() -> F,
+) -> Result<(), Error>
 where
     F: Future<Output = Result<(), Error>>,
 {
-    let deadline = Instant::now() + REMOVAL_WAIT_MAX;
+    let deadline = runtime.now() + REMOVAL_WAIT_MAX;
     loop {
-        match with_retries(&attempt).await {
-            Err(Error::InUse(_)) if Instant::now() < deadline => sleep(RENEW_INTERVAL / 10).await,
+        match with_retries(runtime, &attempt).await {
+            Err(Error::InUse(_)) if runtime.now() < deadline => {
+                runtime.sleep(RENEW_INTERVAL / 10).await
+            }
             outcome => return outcome,
         }
     }
@@ -75,14 +79,15 @@ impl Location {
     /// Runs `work` under a lock, and aborts it if the lock is lost.
     pub(crate) async fn with_lock<T>(
         &self,
+        runtime: &dyn Runtime,
         holder: Holder,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let (name, begun) = (holder.new_name(), Instant::now());
+        let (name, begun) = (holder.new_name(runtime), runtime.now());
         self.put(&name, Bytes::new()).await?;
         let outcome = tokio::select! {
             biased;
-            lost = self.renew(&name, begun) => Err(lost),
+            lost = self.renew(runtime, &name, begun) => Err(lost),
             outcome = async { self.check_free_for(holder).await?; work.await } => outcome,
         };
         let _expires_otherwise = self.delete(&name).await;
@@ -94,17 +99,19 @@ impl Location {
         &self,
         work: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
-        self.with_lock(Holder::Removal, work).await
+        self.with_lock(&SystemRuntime, Holder::Removal, work).await
     }
 
     /// Runs the long-running part of a backup while blocking removals.
     pub async fn while_writing<T>(
         &self,
+        runtime: &dyn Runtime,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let name = Holder::Backup.new_name();
-        with_retries(|| self.put(&name, Bytes::new())).await?;
-        self.with_lock_renewal(Holder::Backup, &name, work).await?
+        let name = Holder::Backup.new_name(runtime);
+        with_retries(runtime, || self.put(&name, Bytes::new())).await?;
+        self.with_lock_renewal(runtime, Holder::Backup, &name, work)
+            .await?
     }
 
     /// Runs `work`, which reads a backup, while blocking removals. If the lock cannot be written,
@@ -114,9 +121,12 @@ impl Location {
         unprotected: impl FnOnce(Error),
         work: impl Future<Output = T>,
     ) -> Result<T, Error> {
-        let name = Holder::Restore.new_name();
+        let name = Holder::Restore.new_name(&SystemRuntime);
         match self.put(&name, Bytes::new()).await {
-            Ok(()) => self.with_lock_renewal(Holder::Restore, &name, work).await,
+            Ok(()) => {
+                self.with_lock_renewal(&SystemRuntime, Holder::Restore, &name, work)
+                    .await
+            }
             Err(error) => {
                 unprotected(error);
                 Ok(work.await)
@@ -127,20 +137,22 @@ impl Location {
     /// Runs `work` while renewing the lock file `name` whenever the storage is reachable.
     async fn with_lock_renewal<T>(
         &self,
+        runtime: &dyn Runtime,
         holder: Holder,
         name: &str,
         work: impl Future<Output = T>,
     ) -> Result<T, Error> {
         let renewals = async {
             loop {
-                self.renew(name, Instant::now()).await;
+                self.renew(runtime, name, runtime.now()).await;
             }
         };
         let checked = async {
-            after_removals(|| self.check_free_for(holder)).await?;
+            after_removals(runtime, || self.check_free_for(holder)).await?;
             Ok(work.await)
         };
         let outcome = tokio::select! {
+            biased;
             never = renewals => never,
             outcome = checked => outcome,
         };
@@ -174,19 +186,25 @@ impl Location {
         Ok(())
     }
 
-    async fn renew(&self, name: &str, mut renewed: Instant) -> Error {
+    async fn renew(&self, runtime: &dyn Runtime, name: &str, mut renewed: Duration) -> Error {
         loop {
-            sleep_until(renewed + RENEW_INTERVAL).await;
-            let begun = Instant::now();
+            runtime
+                .sleep((renewed + RENEW_INTERVAL).saturating_sub(runtime.now()))
+                .await;
+            let begun = runtime.now();
             if begun >= renewed + LEASE {
                 return Error::Outage(format!(
                     "{}/{name} could not be renewed in time: check the storage",
                     self.url()
                 ));
             }
-            match timeout_at(renewed + LEASE, self.put(name, Bytes::new())).await {
-                Ok(Ok(())) => renewed = begun,
-                _ => sleep(RENEW_INTERVAL / 5).await,
+            tokio::select! {
+                biased;
+                written = self.put(name, Bytes::new()) => match written {
+                    Ok(()) => renewed = begun,
+                    Err(_) => runtime.sleep(RENEW_INTERVAL / 5).await,
+                },
+                () = runtime.sleep((renewed + LEASE).saturating_sub(begun)) => {}
             }
         }
     }

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 
 use crate::lock::Holder;
-use crate::{Error, Location, manifest};
+use crate::{Error, Location, SystemRuntime, manifest};
 
 /// The backups to remove.
 #[derive(Clone, Debug)]
@@ -88,7 +88,8 @@ impl Location {
             }
             Ok(pruned)
         };
-        self.with_lock(Holder::Removal, Box::pin(work)).await
+        self.with_lock(&SystemRuntime, Holder::Removal, Box::pin(work))
+            .await
     }
 }
 

@@ -14,9 +14,9 @@ use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
 
-use crate::cluster::{Cluster, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::file::{decode_cursor, encode_cursor};
-use crate::{Error, Location, manifest};
+use crate::retry::{RetryPolicy, no_leader, with_retries};
+use crate::{Error, Host, Location, manifest};
 
 /// Regions are pre-split so that each receives about this many bytes of files.
 const REGION_BYTES: u64 = 32 << 20;
@@ -36,7 +36,7 @@ pub enum Pass {
 #[derive(Debug)]
 pub struct Restore<'a> {
     /// The target cluster.
-    pub cluster: &'a Cluster,
+    pub cluster: &'a dyn Host,
     /// The backup's location.
     pub place: &'a Location,
     /// A location with the same files, from which this process reads them itself.
@@ -64,7 +64,7 @@ impl Restore<'_> {
     /// number of keys so far.
     pub async fn run(&self, pass: Pass, advanced: impl Fn(u64, u64)) -> Result<Tally, Error> {
         let files = self.files();
-        with_retries(|| self.place.check_files(&files)).await?;
+        with_retries(self.cluster, || self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
         if files.iter().any(|it| it.family() == Family::Collections) {
             // An older store would restore them as strings.
@@ -153,7 +153,7 @@ impl Restore<'_> {
                         }
                     }
                     Err(error) => {
-                        patience.wait(error).await?;
+                        patience.wait(self.cluster, error).await?;
                         let _the_old_routes_may_do = self.cluster.refresh().await;
                     }
                 }
@@ -185,16 +185,11 @@ impl Restore<'_> {
             keeps_values: pass == Pass::Add,
             skips_databases: self.prefixes_all_keys() && has_databases(file),
         };
-        let answer = self
-            .cluster
-            .store(region.leader.store_id)?
-            .restore_file(with_long_timeout(request))
-            .await;
+        let answer = self.cluster.restore_file(region.leader.store_id, request);
+        let answer = answer.await?;
 
         // A full disk needs the operator, so waiting for it would only hide the reason.
-        let refusal = answer
-            .iter()
-            .find_map(|it| it.get_ref().region_error.as_ref());
+        let refusal = answer.region_error.as_ref();
         if let Some(full) = refusal.and_then(|it| it.disk_full.as_ref()) {
             return Err(Error::Refused(format!(
                 "disk full: {}; free some space, and run the restore again",
@@ -228,7 +223,7 @@ impl Restore<'_> {
             }
             bytes += file.size;
         }
-        self.cluster.split_at(borders).await
+        self.cluster.split(borders).await
     }
 }
 

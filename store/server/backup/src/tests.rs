@@ -9,7 +9,7 @@ use tinykv_proto::backup::{Family, Manifest, Pair, Part};
 use tinykv_test_environment as _;
 
 use crate::lock::Holder;
-use crate::{Keys, Location, Removal, file, manifest};
+use crate::{Keys, Location, Removal, SystemRuntime, file, manifest};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
@@ -59,7 +59,7 @@ async fn backups_and_removals_exclude_each_other() {
     let (place, removal) = (Location::in_memory(), Removal::AllBut(NonZeroUsize::MIN));
     place.claim(1).await.expect("it is empty");
     let refused = place
-        .with_lock(Holder::Backup, place.remove(&removal))
+        .with_lock(&SystemRuntime, Holder::Backup, place.remove(&removal))
         .await;
     assert!(
         refused
@@ -67,9 +67,19 @@ async fn backups_and_removals_exclude_each_other() {
             .to_string()
             .starts_with("a backup is in progress")
     );
-    let backup = || place.with_lock(Holder::Backup, async { Ok(()) });
-    assert!(place.with_lock(Holder::Removal, backup()).await.is_err());
-    assert_eq!(place.with_lock(Holder::Backup, backup()).await, Ok(()));
+    let backup = || place.with_lock(&SystemRuntime, Holder::Backup, async { Ok(()) });
+    assert!(
+        place
+            .with_lock(&SystemRuntime, Holder::Removal, backup())
+            .await
+            .is_err()
+    );
+    assert_eq!(
+        place
+            .with_lock(&SystemRuntime, Holder::Backup, backup())
+            .await,
+        Ok(())
+    );
     let protected = |error| panic!("{error}");
     let refused = place.while_reading(protected, place.remove(&removal)).await;
     let refused = refused.expect("no removal runs").expect_err("it is read");
@@ -88,9 +98,9 @@ async fn backups_and_restores_wait_for_a_removal() {
     };
     let outcomes = tokio::join!(
         biased;
-        place.with_lock(Holder::Removal, removal),
+        place.with_lock(&SystemRuntime, Holder::Removal, removal),
         place.while_reading(|error| panic!("{error}"), async { is_removed.get() }),
-        place.while_writing(async { Ok(is_removed.get()) }),
+        place.while_writing(&SystemRuntime, async { Ok(is_removed.get()) }),
     );
     assert_eq!(outcomes, (Ok(false), Ok(true), Ok(true)));
 }

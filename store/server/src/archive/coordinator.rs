@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tinykv_archive::{Coordinator, Host, HostFuture, Lock, Timing};
-use tinykv_backup::{Cluster, Error, Location};
+use tinykv_archive::{Coordinator, Host, Lock, Timing};
+use tinykv_backup::{Cluster, Error, HostFuture, Location, Runtime};
 use tinykv_keys::RoutingKey;
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
@@ -51,7 +51,7 @@ impl StoreHost {
     }
 }
 
-impl Host for StoreHost {
+impl Runtime for StoreHost {
     fn now(&self) -> Duration {
         self.context.platform.now()
     }
@@ -60,6 +60,12 @@ impl Host for StoreHost {
         self.context.platform.sleep(time)
     }
 
+    fn random(&self) -> u64 {
+        tinykv_backup::random_id()
+    }
+}
+
+impl Host for StoreHost {
     fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse> {
         Box::pin(self.cluster.archive_record(request))
     }
@@ -83,10 +89,6 @@ impl Host for StoreHost {
         Location::open_without_keys(url)
     }
 
-    fn random(&self) -> u64 {
-        tinykv_backup::random_id()
-    }
-
     fn with_lock<'a>(
         &'a self,
         place: &'a Location,
@@ -94,7 +96,7 @@ impl Host for StoreHost {
         work: HostFuture<'a, ()>,
     ) -> HostFuture<'a, ()> {
         match lock {
-            Lock::Writing => Box::pin(place.while_writing(work)),
+            Lock::Writing => Box::pin(place.while_writing(self, work)),
             Lock::Removing => Box::pin(place.while_removing(work)),
         }
     }

@@ -109,7 +109,7 @@ impl Backups {
         request: &StartRequest,
         keep: Option<NonZeroUsize>,
     ) -> Result<Progress, Error> {
-        let job = Arc::new(Job::new(Arc::clone(&self.cluster), request).await?);
+        let job = Arc::new(Job::new(Arc::<Cluster>::clone(&self.cluster), request).await?);
         *self.last.lock() = Some((Arc::clone(&job), None));
         let (this, progress) = (self.clone(), job.progress());
         let task = async move {
@@ -205,7 +205,7 @@ impl Backups {
 impl Backup for Backups {
     async fn start(&self, request: Request<StartRequest>) -> Result<Response<Progress>, Status> {
         if request.get_ref().only_checks {
-            let job = Job::new(Arc::clone(&self.cluster), request.get_ref()).await;
+            let job = Job::new(Arc::<Cluster>::clone(&self.cluster), request.get_ref()).await;
             job.map_err(error_to_status)?
                 .check_writable()
                 .await

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use tinykv_process::security::Session;
+use tinykv_proto::backup::{MomentRequest, MomentResponse};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
@@ -67,6 +68,14 @@ impl Services {
         Services: AsRef<C::Service>,
     {
         call::answer(self.as_ref(), call)
+    }
+
+    /// Executes a step of a cluster's snapshot.
+    ///
+    /// # Errors
+    /// Returns a status for any failure.
+    pub async fn moment(&self, request: MomentRequest) -> Result<MomentResponse, Status> {
+        self.backup.execute_moment_step(request).await
     }
 
     /// Returns the named background tasks that need no placement, and so begin before the registration.

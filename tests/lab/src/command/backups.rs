@@ -212,7 +212,7 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
             url: place.path().display().to_string(),
             ..StartRequest::default()
         };
-        let backup = Job::new(Arc::clone(&stores), &request).await?;
+        let backup = Job::new(Arc::<tinykv_backup::Cluster>::clone(&stores), &request).await?;
         rates[usize::from(has_backup)].push(tokio::select! {
             rate = rate(client, WRITE_DURATION, put) => rate,
             ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tinykv_archive::ranges::Positions;
-use tinykv_archive::{Host, HostFuture, Lock};
-use tinykv_backup::{Error, Location};
+use tinykv_archive::{Host, Lock};
+use tinykv_backup::{Error, HostFuture, Location, Runtime};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
@@ -40,7 +40,7 @@ impl Archives {
     }
 }
 
-impl Host for Archives {
+impl Runtime for Archives {
     fn now(&self) -> Duration {
         self.net.now()
     }
@@ -49,6 +49,12 @@ impl Host for Archives {
         Box::pin(self.net.sleep(time))
     }
 
+    fn random(&self) -> u64 {
+        1 + self.net.random_below(u64::MAX - 1)
+    }
+}
+
+impl Host for Archives {
     fn placement(&self, request: ArchiveRecordRequest) -> HostFuture<'_, ArchiveRecordResponse> {
         Box::pin(self.net.call_placement(request).map(Ok))
     }
@@ -91,10 +97,6 @@ impl Host for Archives {
 
     fn open_without_keys(&self, url: &str) -> Result<Location, Error> {
         self.open(url)
-    }
-
-    fn random(&self) -> u64 {
-        self.net.random_below(u64::MAX)
     }
 
     /// A removal takes no simulated time, so only writers hold their lock.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_proto::backup::{Family, File, RemoveOthersRequest, RemoveOthersResponse};
 
 use super::{Pass, Restore, contains};
-use crate::cluster::{RetryPolicy, no_leader, with_retries};
+use crate::retry::{RetryPolicy, no_leader, with_retries};
 use crate::{Error, file, manifest};
 
 /// Maximum number of kept keys in one request.
@@ -76,7 +76,7 @@ impl Restore<'_> {
                     (request.start_key, patience) = (response.resume_key, RetryPolicy::default());
                 }
                 Err(error) => {
-                    patience.wait(error).await?;
+                    patience.wait(self.cluster, error).await?;
                     let _the_old_routes_may_do = self.cluster.refresh().await;
                 }
             }
@@ -93,12 +93,8 @@ impl Restore<'_> {
             .find(|it| contains(&it.bounds(), request.family(), &request.start_key))
             .ok_or_else(no_leader)?;
         request.context = region.context();
-        let answer = self
-            .cluster
-            .store(region.leader.store_id)?
-            .remove_others(request)
-            .await;
-        region.check_response::<RemoveOthersRequest>(answer)
+        let answer = self.cluster.remove_others(region.leader.store_id, request);
+        region.check_response::<RemoveOthersRequest>(answer.await?)
     }
 }
 
@@ -117,6 +113,7 @@ impl KeyReader<'_> {
     /// Reads until there is a key or no file is left.
     async fn fill(&mut self) -> Result<(), Error> {
         let Restore {
+            cluster,
             nearby: place,
             prefix,
             new_prefix,
@@ -125,7 +122,7 @@ impl KeyReader<'_> {
         while let Some(&described) = self.files.front().filter(|_| self.keys.is_empty()) {
             let damaged = || place.damage_error(described);
             if self.blocks.is_empty() {
-                let contents = with_retries(|| place.read_file(described)).await?;
+                let contents = with_retries(*cluster, || place.read_file(described)).await?;
                 self.blocks = file::verified_blocks(described, contents, place.keys())?
                     .ok_or_else(damaged)?
                     .into();

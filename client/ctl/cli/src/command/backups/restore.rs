@@ -141,7 +141,7 @@ impl RestoreCommand {
             format_count(keys, "key"),
             format_size(bytes)
         );
-        let removed = self.remove_others(restore, Pass::Compare).await?;
+        let removed = self.remove_others(restore, Pass::Compare, global).await?;
         let plan = if self.exact {
             format!("{plan}; {} to remove", format_count(removed, "other key"))
         } else {
@@ -178,16 +178,20 @@ impl RestoreCommand {
     }
 
     /// Counts or removes the keys that the backup lacks, if that was requested.
-    async fn remove_others(&self, restore: &Restore<'_>, pass: Pass) -> Result<u64, Failure> {
+    async fn remove_others(
+        &self,
+        restore: &Restore<'_>,
+        pass: Pass,
+        global: &Global,
+    ) -> Result<u64, Failure> {
         if !self.exact || pass == Pass::Add {
             return Ok(0);
         }
-        let now_ms = restore
-            .cluster
+        let overview = global
             .link()
             .call_until_answered(OverviewRequest::default())
-            .await?
-            .time_ms;
+            .await;
+        let now_ms = overview?.time_ms;
         Ok(restore.remove_others(pass, now_ms).await?)
     }
 
@@ -200,7 +204,7 @@ impl RestoreCommand {
         let write = if self.yes { Pass::Write } else { Pass::Add };
         let mut signals = Signals::listen()?;
         let passes = async {
-            let removed = self.remove_others(restore, write).await?;
+            let removed = self.remove_others(restore, write, global).await?;
             Ok((run_pass(restore, write).await?, removed))
         };
         let written = tokio::select! {
