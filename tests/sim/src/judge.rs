@@ -180,6 +180,8 @@ const MUST_HIT_RARELY: &[&str] = &[
     "replaced_body_read",
     "body_dropped",
     "backup_restored",
+    "backup_restored_exactly",
+    "backup_of_one_moment",
     "table_ingested",
     "table_kept_out",
     "backup_kept_a_region",

@@ -12,6 +12,7 @@
 //! simulator delivers its responses and timers. Only seeds with a placement group have a bank,
 //! because placement allocates the timestamps.
 
+mod backup_host;
 mod backups;
 mod client_host;
 mod commit;
@@ -49,6 +50,7 @@ use super::runtime::Tasks;
 use super::units::Application;
 use teller::Teller;
 
+pub(super) use backup_host::BackupHost;
 pub(super) use client_host::ClientHost;
 pub(super) use net::{Net, Syscall};
 pub(super) use program::LONG_KEY_BYTES;
@@ -201,7 +203,7 @@ impl Bank {
         let backups = backups::Backups {
             net: Arc::clone(&self.net),
             history: Arc::clone(&self.history),
-            place,
+            host: BackupHost::new(Arc::clone(&self.net), place),
             keys: self.keys.clone(),
             findings,
         };

@@ -35,6 +35,8 @@ macro_rules! methods {
         /// The kind of a request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
+            /// A step of a cluster's snapshot. It names no region, and its failure is an empty response.
+            Moment,
             $($name),*
         }
 
@@ -55,6 +57,7 @@ macro_rules! methods {
             /// resent.
             pub(crate) fn access(self) -> Access {
                 match self {
+                    Method::Moment => Access::Read,
                     $(Method::$name => <$request as Ask>::ACCESS),*
                 }
             }
@@ -67,6 +70,11 @@ macro_rules! methods {
                 bytes: Bytes,
             ) -> Result<Bytes, Status> {
                 match self {
+                    Method::Moment => {
+                        let request = Message::decode(bytes).expect("a valid request");
+                        let response = services.moment(request).await;
+                        Ok(response.map_or(Vec::new(), |it| it.encode_length_delimited_to_vec()).into())
+                    }
                     $(Method::$name => {
                         let decoded = <$request>::decode(bytes);
                         let request = decoded.expect("what was encoded can be decoded");
@@ -79,6 +87,7 @@ macro_rules! methods {
             /// Returns an encoded request with another cluster's id.
             pub(crate) fn for_cluster(self, cluster_id: u64, bytes: Bytes) -> Bytes {
                 match self {
+                    Method::Moment => bytes,
                     $(Method::$name => {
                         let mut request = <$request>::decode(bytes).expect("a valid request");
                         let context = call::Message::context(&request).cloned().unwrap_or_default();
@@ -91,6 +100,7 @@ macro_rules! methods {
             /// Decodes a response and classifies it as the production client does.
             pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Box<dyn Any + Send>, Failure> {
                 match self {
+                    Method::Moment => unreachable!("no client sends it"),
                     $(Method::$name => {
                         let decoded = <$request as Ask>::Response::decode(bytes.clone());
                         let response = decoded.expect("what was encoded can be decoded");
@@ -171,5 +181,6 @@ methods!(
     Feed: feed::ReadFeedRequest,
     Export: backup::ExportRegionRequest,
     Restore: backup::RestoreFileRequest,
+    RemoveOthers: backup::RemoveOthersRequest,
     Archive: archive::ArchiveRequest,
 );

@@ -29,6 +29,10 @@ impl Store {
                 bytes,
             } = packet;
             let is_misdirected = listener != Listener::Own(to);
+            // A real store refuses the connection of a request that does not name it.
+            if is_misdirected && method == Method::Moment {
+                return Ok(());
+            }
             let bytes = match listener {
                 Listener::Foreign(_) => {
                     context.report.probe("call_reached_another_cluster");

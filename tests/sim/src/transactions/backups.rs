@@ -1,5 +1,5 @@
-//! Takes backups concurrently with the workload and faults, and restores them under new prefixes
-//! (B2).
+//! Takes backups concurrently with the workload and faults, and restores them under new prefixes, with the
+//! shipped coordinators (B1, B2).
 //!
 //! A backup's contents are added to the histories as reads. Transactional keys count as read at the
 //! backup's timestamp, and each region's raw keys as read at one instant.
@@ -10,20 +10,23 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_backup::{Location, add_tally, file};
-use tinykv_keys::{Bounds, KeyView};
-use tinykv_proto::backup::{ExportRegionRequest, Family, File, Part, RestoreFileRequest, Tally};
-
-use super::net::{CallFailed, Net};
-use super::text;
+use tinykv_backup::{Pass, Restore};
 use tinykv_checker::{Action, Operation, Outcome};
 use tinykv_isolation::history::History;
 use tinykv_isolation::jobs::list;
+use tinykv_keys::Bounds;
+use tinykv_proto::backup::{Family, Manifest, Part};
+
+use super::net::Net;
+use super::{BackupHost, text};
+
+/// The prefix of the keys that are restored.
+const PREFIX: &[u8] = b"k";
 
 pub(super) struct Backups {
     pub(super) net: Arc<Net>,
     pub(super) history: Arc<History>,
-    pub(super) place: Location,
+    pub(super) host: Arc<BackupHost>,
     /// All raw keys. The accounts use the same names.
     pub(super) keys: Vec<String>,
     /// The channel for reads of raw keys and for violations.
@@ -32,90 +35,34 @@ pub(super) struct Backups {
 
 impl Backups {
     pub(super) async fn work(self) {
-        self.place.claim(1).await.expect("it is empty");
-        let mut previous = BTreeMap::new();
+        let mut previous = None;
         while !self.net.is_closing() {
-            let _is_tried_again = self.back_up(&mut previous).await;
-            let pause_ms_max = if self.net.chance(2) { 1 } else { 3_000 };
+            if let Some(backup) = self.host.back_up().await {
+                for part in &backup.parts {
+                    self.record(part, backup.timestamp).await;
+                }
+                if self.net.chance(4) {
+                    let _may_fail = self.restore(&backup, previous.as_ref()).await;
+                }
+                previous = Some(backup);
+            }
+            // Only a backup that follows at once can find a busy region unchanged, while it still holds a
+            // version that was too new for the last one.
+            let pause_ms_max = if self.net.chance(3) { 2_000 } else { 1 };
             self.net
                 .sleep(Duration::from_millis(self.net.random_below(pause_ms_max)))
                 .await;
         }
     }
 
-    async fn back_up(&self, previous: &mut BTreeMap<String, Part>) -> Result<(), CallFailed> {
-        let timestamp = self.net.timestamp().await;
-        self.net
-            .sleep(Duration::from_millis(self.net.random_below(300)))
-            .await;
-        let mut parts: Vec<Part> = Vec::new();
-        for key in &self.keys {
-            if parts
-                .iter()
-                .any(|part| bounds(part).contains_encoded(key.as_bytes()))
-            {
-                continue;
-            }
-            let mut part = self.export(key, timestamp, previous.get(key)).await?;
-            // Export again immediately. Only then can a busy region be unchanged and still hold a
-            // version that was too new for the previous export.
-            if self.net.chance(2) {
-                part = self
-                    .export(key, self.net.timestamp().await, Some(&part))
-                    .await?;
-            }
-            previous.insert(key.clone(), part.clone());
-            parts.push(part);
-        }
-        if self.net.chance(4) {
-            for file in parts.iter().flat_map(|part| &part.files) {
-                self.restore(file, timestamp).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn export(
-        &self,
-        key: &str,
-        timestamp: u64,
-        known: Option<&Part>,
-    ) -> Result<Part, CallFailed> {
-        let begun = self.net.now();
-        let request = ExportRegionRequest {
-            timestamp,
-            previous: known.and_then(|it| it.stamp),
-            ..Default::default()
-        };
-        let part = self.net.call(key, request).await?.part.unwrap_or_else(|| {
-            self.history.probe("backup_kept_a_region");
-            known.expect("it named the state").clone()
-        });
-        self.record(&part, timestamp, begun).await;
-        Ok(part)
-    }
-
-    async fn record(&self, part: &Part, timestamp: u64, begun: Duration) {
+    async fn record(&self, part: &Part, timestamp: u64) {
         let mut values = BTreeMap::new();
         for described in &part.files {
-            let contents = self
-                .place
-                .read_file(described)
-                .await
-                .expect("it was written");
-            for block in file::verified_blocks(described, contents, self.place.keys())
-                .expect("it is plain")
-                .expect("it is whole")
-            {
-                let pairs = file::decode_pairs(&block).expect("it is whole");
-                values.extend(
-                    pairs
-                        .iter()
-                        .map(|it| ((described.family(), text(&it.key)), text(&it.value))),
-                );
+            for pair in self.host.pairs(described).await {
+                values.insert((described.family(), text(&pair.key)), text(&pair.value));
             }
         }
-        let (begin, end) = (begun.as_nanos() as u64, self.net.now().as_nanos() as u64);
+        let [begin, end] = self.host.window(part).map(|it| it.as_nanos() as u64);
         for key in self
             .keys
             .iter()
@@ -146,48 +93,76 @@ impl Backups {
         }
     }
 
-    /// Restores a file under a new prefix. Raw keys go into a keyspace, so that clients' scans do
-    /// not see them.
-    async fn restore(&self, file: &File, timestamp: u64) -> Result<(), CallFailed> {
-        let mut file = file.clone();
-        match file.family() {
-            Family::Raw => file.set_family(Family::KeyspaceRaw),
-            Family::Transactional if !file.last_key.starts_with(b"s") => {}
-            // Skip restored copies, because copying them again would grow the data without bound.
-            _ => return Ok(()),
-        }
-        let new_prefix = Bytes::from(format!("s{timestamp}/{}/", self.net.now().as_nanos()));
-        let mut tally = Tally::default();
-        for writes in [true, false] {
-            let mut key = new_prefix.clone();
-            while !key.is_empty() {
-                let (file, new_prefix, start_key) =
-                    (Some(file.clone()), new_prefix.clone(), key.clone());
-                let request = RestoreFileRequest {
-                    file,
-                    new_prefix,
-                    start_key,
-                    writes,
-                    // The keys are new, so all are written with or without `keeps_values`.
-                    keeps_values: self.net.now().as_micros().is_multiple_of(2),
-                    ..Default::default()
-                };
-                let answer = self
-                    .net
-                    .call_with_view(KeyView::Encoded, key, request)
-                    .await?;
-                add_tally(&mut tally, &answer.tally.unwrap_or_default());
-                key = answer.resume_key;
-            }
-        }
+    /// Restores a backup under a new prefix, and then replaces it exactly with an earlier one.
+    async fn restore(&self, backup: &Manifest, earlier: Option<&Manifest>) -> Option<()> {
+        let new_prefix = Bytes::from(format!("s{}/", self.net.now().as_nanos()));
+        // The keys are new, so either pass writes all of them.
+        let pass = if self.net.chance(2) {
+            Pass::Write
+        } else {
+            Pass::Add
+        };
+        let open_writes = self.host.open_writes();
+        self.restore_and_compare(backup, &new_prefix, pass).await?;
         self.history.probe("backup_restored");
-        if tally.equal != file.keys {
+        let earlier = earlier.filter(|_| self.host.open_writes() == open_writes)?;
+        self.restore_and_compare(earlier, &new_prefix, Pass::Write)
+            .await?;
+        self.history.probe("backup_restored_exactly");
+        Some(())
+    }
+
+    async fn restore_and_compare(
+        &self,
+        backup: &Manifest,
+        new_prefix: &Bytes,
+        pass: Pass,
+    ) -> Option<()> {
+        let (manifest, mut keys) = (without_raw_keys(backup), 0);
+        let restore = Restore {
+            cluster: &*self.host,
+            place: &self.host.place,
+            nearby: &self.host.place,
+            manifest: &manifest,
+            prefix: PREFIX.into(),
+            new_prefix: new_prefix.clone(),
+        };
+        for file in restore.files() {
+            let pairs = self.host.pairs(file).await;
+            keys += pairs.iter().filter(|it| it.key.starts_with(PREFIX)).count() as u64;
+        }
+        let passes = async {
+            restore.run(pass, |_, _| {}).await?;
+            restore.remove_others(Pass::Write, 0).await?;
+            let tally = restore.run(Pass::Compare, |_, _| {}).await?;
+            Ok((tally, restore.remove_others(Pass::Compare, 0).await?))
+        };
+        let (tally, others) = self.host.until_crash(Box::pin(passes)).await?;
+        if (tally.keys, tally.equal, others) != (keys, keys, 0) {
+            let violation =
+                format!("B2: {keys} keys were restored as {tally:?}, beside {others} others");
             self.findings
-                .send(Err(format!("B2: {file:?} was restored as {tally:?}")))
+                .send(Err(violation))
                 .expect("the bank outlives its tasks");
         }
-        Ok(())
+        Some(())
     }
+}
+
+/// Moves a backup's raw keys into a keyspace, so that clients' scans do not see their copies.
+fn without_raw_keys(backup: &Manifest) -> Manifest {
+    let mut backup = backup.clone();
+    for part in &mut backup.parts {
+        part.files.retain(|it| it.family() != Family::KeyspaceRaw);
+        for file in part
+            .files
+            .iter_mut()
+            .filter(|it| it.family() == Family::Raw)
+        {
+            file.set_family(Family::KeyspaceRaw);
+        }
+    }
+    backup
 }
 
 fn bounds(part: &Part) -> Bounds<'_> {

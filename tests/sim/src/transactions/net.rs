@@ -39,6 +39,8 @@ pub(crate) enum Syscall {
     Send(StoreId, Packet, oneshot::Sender<Result<Bytes, Failure>>),
     /// Looks up the region that holds a key.
     Locate(KeyView, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
+    /// Lists the regions in key order, up to the first gap or overlap.
+    Regions(oneshot::Sender<Vec<pdpb::GetRegionResponse>>),
     /// Requests a timestamp from placement.
     Timestamp(oneshot::Sender<u64>),
     /// Sends a call with this number to placement.
@@ -150,7 +152,7 @@ impl Net {
     }
 
     /// Makes a syscall and waits for its result. Stays pending if no result is delivered.
-    async fn invoke<T>(&self, syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall) -> T {
+    pub(super) async fn invoke<T>(&self, syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall) -> T {
         let (done, outcome) = oneshot::channel();
         self.state().syscalls.push(syscall(done));
         match outcome.await {
@@ -439,20 +441,27 @@ impl Net {
             .await
     }
 
-    async fn exchange<R: Ask>(
+    pub(super) async fn exchange<R: Ask>(
         &self,
         to: StoreId,
         limit: Duration,
         packet: Packet,
     ) -> Result<R::Response, Failure> {
-        let answer = tokio::select! {
-            biased;
-            answer = self.invoke(|done| Syscall::Send(to, packet, done)) => answer?,
-            () = self.sleep(limit) => {
-                return Err(Failure::TimedOut { after: limit });
-            }
-        };
+        let answer = self.exchange_bytes(to, limit, packet).await?;
         Ok(R::Response::decode(answer).expect("what was encoded can be decoded"))
+    }
+
+    pub(super) async fn exchange_bytes(
+        &self,
+        to: StoreId,
+        limit: Duration,
+        packet: Packet,
+    ) -> Result<Bytes, Failure> {
+        tokio::select! {
+            biased;
+            answer = self.invoke(|done| Syscall::Send(to, packet, done)) => answer,
+            () = self.sleep(limit) => Err(Failure::TimedOut { after: limit }),
+        }
     }
 
     /// Asks placement for the route of a key.
@@ -474,7 +483,7 @@ impl Net {
         })
     }
 
-    fn next_attempt_id(&self) -> AttemptId {
+    pub(super) fn next_attempt_id(&self) -> AttemptId {
         let mut state = self.state();
         state.last += 1;
         AttemptId {

@@ -1,5 +1,6 @@
 //! Runs the bank: sends its tellers' requests, and delivers their responses and timers.
 
+use bytes::Bytes;
 use tinykv_keys::KeyView;
 use tinykv_machine::space;
 use tinykv_proto::pdpb;
@@ -87,6 +88,18 @@ impl World {
         client == self.clients.len()
     }
 
+    fn list_regions(&self) -> Vec<pdpb::GetRegionResponse> {
+        let (mut regions, mut start) = (Vec::new(), Some(Bytes::new()));
+        while let Some(key) = start.take()
+            && let Some(found) = self.find_newest_region(|it| it.contains(&key))
+            && found.0.start == key
+        {
+            start = Some(found.0.end.clone()).filter(|it| !it.is_empty());
+            regions.push(lookup_response(Some(found), KeyView::Stored));
+        }
+        regions
+    }
+
     fn handle_syscall(&mut self, syscall: Syscall) {
         let (now, client) = (self.context.now(), self.clients.len());
         let Some(bank) = &mut self.bank else { return };
@@ -109,6 +122,7 @@ impl World {
                 let told = lookup_response(self.find_newest_region(holds), key_view);
                 let _gave_up_waiting = done.send(told);
             }
+            Syscall::Regions(done) => drop(done.send(self.list_regions())),
             Syscall::ArchiveRecord(call, request, done) => {
                 bank.await_answer(call, done);
                 self.call_placement(client, call, Question::Archive(request));
