@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tinykv_proto::archive::{Batch, Cut, Period};
 
+use crate::Timing;
 use crate::catalog::LOGICAL_BITS;
 
 /// Maximum number of periods in a batch.
@@ -100,4 +101,24 @@ pub(crate) fn join_ascending(periods: &[Period]) -> Vec<Period> {
         to_ms: run[run.len() - 1].to_ms,
         ..run[0]
     }))
+}
+
+/// Returns the last cuts of the runs that a time may belong to although it is outside them. The clock showed
+/// times after a run's last cut and before the next one's first, and shows some that are not archived yet.
+pub(crate) fn cuts_beside(runs: &[Period], at_ms: u64, timing: &Timing) -> Vec<u64> {
+    let is_within = |from_ms: u64, to_ms: u64, time: Duration| {
+        from_ms < to_ms && Duration::from_millis(to_ms - from_ms) <= time
+    };
+    let mut cuts = Vec::new();
+    for (at, run) in runs.iter().enumerate() {
+        let is_beside = match runs.get(at + 1) {
+            Some(next) => {
+                is_within(run.to_ms, at_ms, timing.batch)
+                    || is_within(at_ms, next.from_ms, timing.batch)
+            }
+            None => at > 0 && is_within(run.to_ms, at_ms, timing.idle_batch + timing.batch),
+        };
+        cuts.extend(is_beside.then_some(run.last));
+    }
+    cuts
 }

@@ -1,5 +1,6 @@
 //! Finds the cut for a requested time, or explains why there is none (B8).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tinykv_backup::Error;
@@ -60,18 +61,23 @@ impl Archive {
             }
             offered.splice(0..0, periods);
         }
+        let mut choices = BTreeSet::from_iter(found.iter().map(|it| it.cut.timestamp));
+        if let (Moment::WallMs(at_ms), [_, ..]) = (moment, &found[..]) {
+            let runs = periods::join_ascending(&offered);
+            choices.extend(periods::cuts_beside(&runs, at_ms, timing));
+        }
         match (&found[..], moment) {
+            _ if choices.len() > 1 => Err(self.ambiguous(&choices)),
             ([], _) => Err(match (problem, self.not_offered(&offered, moment)) {
                 (None, refusal) => refusal,
                 (Some(problem), _) if offered.is_empty() => problem,
                 (Some(problem), refusal) => Error::Refused(format!("{refusal}\n{problem}")),
             }),
-            (&[point], Moment::WallMs(at_ms)) => {
+            (&[point, ..], Moment::WallMs(at_ms)) => {
                 self.check_distance(point, at_ms, timing.batch).await?;
                 Ok(point)
             }
-            (&[point], _) => Ok(point),
-            (all, _) => Err(self.ambiguous(all)),
+            (&[point, ..], _) => Ok(point),
         }
     }
 
@@ -168,10 +174,8 @@ impl Archive {
         })
     }
 
-    fn ambiguous(&self, found: &[RestorePoint]) -> Error {
-        let mut found = found.to_vec();
-        found.sort_by_key(|it| it.batch);
-        let choices = Vec::from_iter(found.iter().map(|it| format!("cut:{}", it.cut.timestamp)));
+    fn ambiguous(&self, timestamps: &BTreeSet<u64>) -> Error {
+        let choices = Vec::from_iter(timestamps.iter().map(|it| format!("cut:{it}")));
         Error::Refused(format!(
             "the clock of {} was set back, and showed that time more than once: give one of {}, of which the last is the newest",
             self.place.url(),
