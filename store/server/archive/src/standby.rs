@@ -66,7 +66,7 @@ impl Coordinator<'_> {
                     .await?;
                 return standby.promote(Progress::CaughtUp).await;
             }
-            let began = self.host.now();
+            let (began, is_single) = (self.host.now(), standby.batches == 1);
             let progress = tokio::select! {
                 biased;
                 progress = Box::pin(standby.step()) => progress,
@@ -87,7 +87,7 @@ impl Coordinator<'_> {
                     // A step of several batches may fail for a later one, and the first may be whole.
                     let since = *failing_since.get_or_insert(began);
                     let is_lasting = since + self.timing.batch <= self.host.now()
-                        && (standby.batches == 1 || matches!(error, Error::Outage(_)));
+                        && (is_single || matches!(error, Error::Outage(_)));
                     if is_lasting && promotion == Promotion::Forced && standby.is_loaded() {
                         tracing::warn!("the standby is promoted without its archive: {error}");
                         return standby.promote(Progress::Failed(error)).await;
