@@ -76,7 +76,7 @@ impl Coordinator<'_> {
     /// Writes the archive until the series or the role has to change.
     pub(crate) async fn write_archive(&self, target: Target) -> Result<(), Error> {
         let mut rounds = Rounds::new(self);
-        let (number, newest) = loop {
+        let (number, newest, full) = loop {
             match self.read_newest(&target.url).await {
                 Ok(found) => break found,
                 Err(error) => self.back_off(Activity::Batch, &error).await,
@@ -109,7 +109,9 @@ impl Coordinator<'_> {
                 .await;
         } else if record.is_suspended {
             return self.update(&begin_series).await;
-        } else if record.batch > number || record.batch > 0 && own.is_none() {
+        }
+        let own = own.and(full);
+        if record.batch > number || record.batch > 0 && own.is_none() {
             return self.end_series(SeriesEnd::BatchLost).await;
         }
         // The witnesses outlast a gap, because the cluster may have gone back to a time before it.
@@ -147,7 +149,8 @@ impl Coordinator<'_> {
             .batch_numbers(self.record().batch.saturating_sub(1))
             .await?;
         let number = numbers.last().copied().unwrap_or(0);
-        Ok((number, archive.full_batch(number).await?))
+        let newest = archive.find_batch(number).await?;
+        Ok((number, newest, archive.full_batch(number).await?))
     }
 
     /// Drops all journals. The next series begins once the archive can be written.
