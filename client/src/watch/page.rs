@@ -132,7 +132,9 @@ pub(super) fn to_watch_error(ending: feed::Ending) -> WatchError {
         Ok(ending::Reason::Denied) => WatchError::Denied { message },
         Ok(ending::Reason::NotUpgraded) => WatchError::NotUpgraded { message },
         Ok(ending::Reason::Disabled) => WatchError::Disabled { message },
-        Err(_) => crate::Error::unsent(crate::Reason::Refused { message }).into(),
+        Ok(ending::Reason::Closed) | Err(_) => {
+            crate::Error::unsent(crate::Reason::Refused { message }).into()
+        }
     }
 }
 

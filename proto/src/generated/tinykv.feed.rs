@@ -214,6 +214,8 @@ pub mod ending {
         NotUpgraded = 2,
         /// The setting `watch_keep_ms` is 0.
         Disabled = 3,
+        /// The cluster is a standby, or has handed over to one.
+        Closed = 4,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -226,6 +228,7 @@ pub mod ending {
                 Self::Denied => "DENIED",
                 Self::NotUpgraded => "NOT_UPGRADED",
                 Self::Disabled => "DISABLED",
+                Self::Closed => "CLOSED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -235,6 +238,7 @@ pub mod ending {
                 "DENIED" => Some(Self::Denied),
                 "NOT_UPGRADED" => Some(Self::NotUpgraded),
                 "DISABLED" => Some(Self::Disabled),
+                "CLOSED" => Some(Self::Closed),
                 _ => None,
             }
         }

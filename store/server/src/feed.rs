@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tinykv_access::Level;
 use tinykv_command::Operation;
+use tinykv_command::archive::CLOSED_REASON;
 use tinykv_command::journal::{Family, JournalCommand, Span};
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::KeyView;
@@ -131,6 +132,9 @@ impl FeedService {
             return Ok(denial);
         }
         let mut response = match self.serve(to, family, read).await {
+            Err(ServeError::Region(error)) if error == RegionError::CLOSED => {
+                return Ok(end_response(Reason::Closed, CLOSED_REASON.to_owned()));
+            }
             // A missed deadline must not end the watch.
             Err(ServeError::Region(RegionError::Refused { reason })) => return Err(busy(reason)),
             served => served?,
