@@ -60,7 +60,7 @@ pub use encryption::{KEY_FILE_VAR, Keys};
 pub use error::Error;
 pub use host::{Host, HostFuture, Region, Runtime, SystemRuntime};
 pub use job::Job;
-pub use location::{FILE_BYTES_MAX, Location};
+pub use location::{FILE_BYTES_MAX, Location, Restriction};
 pub use prune::{Removal, RemovalPlan};
 pub use restore::{Pass, Restore, add_tally, contains};
 

@@ -19,7 +19,7 @@ use crate::retry::with_retries;
 use crate::{Error, Keys, SystemRuntime, manifest};
 use storage::Directory;
 
-pub use storage::FILE_BYTES_MAX;
+pub use storage::{FILE_BYTES_MAX, Restriction};
 
 const MARKER: &str = "TINYKV";
 
@@ -39,6 +39,7 @@ pub struct Location {
     keys: Keys,
     /// Whether the location is encrypted, once this handle or a clone of it has read the marker.
     is_encrypted: Arc<OnceLock<bool>>,
+    restriction: Option<Restriction>,
 }
 
 impl Location {
@@ -105,6 +106,7 @@ impl Location {
             dir: (scheme == "file").then(|| Directory::shared(rest.into())),
             keys: Keys::default(),
             is_encrypted: Arc::default(),
+            restriction: None,
             url,
         })
     }
@@ -117,6 +119,16 @@ impl Location {
             dir: None,
             keys: Keys::default(),
             is_encrypted: Arc::default(),
+            restriction: None,
+        }
+    }
+
+    /// Returns the location with a fault that the simulator injects.
+    #[must_use]
+    pub fn with_restriction(self, restriction: Option<Restriction>) -> Location {
+        Location {
+            restriction,
+            ..self
         }
     }
 

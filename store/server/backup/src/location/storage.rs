@@ -38,6 +38,25 @@ pub(super) struct Directory {
     threads: Arc<Semaphore>,
 }
 
+/// A fault of a location's storage, for the simulator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restriction {
+    /// Files cannot be written or removed.
+    ReadOnly,
+    /// Files can only be listed.
+    ListOnly,
+    /// No request ever ends.
+    Silent,
+}
+
+/// The permission that a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    List,
+    Read,
+    Write,
+}
+
 /// The error of a request that has exceeded its time limit.
 #[derive(Debug, thiserror::Error)]
 #[error("no response for {} s", REQUEST_TIME_MAX.as_secs())]
@@ -78,7 +97,7 @@ impl Location {
     pub(crate) async fn list(&self, folder: &str) -> Result<BTreeMap<String, ObjectMeta>, Error> {
         let files = self.store.list(Some(&folder.into())).try_collect();
         let files: Vec<ObjectMeta> = self
-            .send(files.boxed())
+            .send(Access::List, files.boxed())
             .await
             .map_err(|error| self.storage_error("list", folder, &error))?;
         let named = |it: ObjectMeta| (it.location.filename().unwrap_or_default().to_owned(), it);
@@ -96,7 +115,7 @@ impl Location {
             files.map_ok(|it| it.location.into()).try_collect().await
         };
         let mut paths: Vec<String> = self
-            .send(request.boxed())
+            .send(Access::List, request.boxed())
             .await
             .map_err(|error| self.storage_error("list", folder, &error))?;
         paths.sort_unstable();
@@ -111,7 +130,7 @@ impl Location {
             let files = found.objects.into_iter().map(|it| it.location);
             Ok(files.chain(found.common_prefixes).map(Into::into).collect())
         };
-        self.send(request.boxed())
+        self.send(Access::List, request.boxed())
             .await
             .map_err(|error| self.storage_error("list", "", &error))
     }
@@ -151,7 +170,7 @@ impl Location {
                 }
                 Ok(())
             };
-            self.send(request.boxed())
+            self.send(Access::Write, request.boxed())
                 .await
                 .map_err(|error| self.storage_error("remove", &names[0], &error))?;
         }
@@ -171,7 +190,7 @@ impl Location {
     pub async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, Error> {
         let (store, path) = self.resolve(name);
         let request = async move { store.head(&path).await };
-        match self.send(request.boxed()).await {
+        match self.send(Access::Read, request.boxed()).await {
             Ok(found) => Ok(Some(found)),
             // S3 reports a missing file as "access denied" if the credentials can list only part of
             // the bucket.
@@ -189,7 +208,7 @@ impl Location {
                 found => found.bytes().await.map(Some),
             }
         };
-        match self.send(request.boxed()).await {
+        match self.send(Access::Read, request.boxed()).await {
             Ok(None) => Err(Error::Refused(format!(
                 "{}/{name} is too large for a file of a backup: remove it",
                 self.url
@@ -206,7 +225,7 @@ impl Location {
             let written = store.put_opts(&path, contents.into(), mode.into()).await;
             written.map(drop)
         };
-        self.send(request.boxed()).await
+        self.send(Access::Write, request.boxed()).await
     }
 
     fn resolve(&self, name: &str) -> (Arc<dyn ObjectStore>, Path) {
@@ -216,8 +235,19 @@ impl Location {
     /// Sends a request, and waits for its response within the time limit.
     async fn send<T: Send + 'static>(
         &self,
+        access: Access,
         request: BoxFuture<'static, Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        match (self.restriction, access) {
+            (Some(Restriction::Silent), _) => return std::future::pending().await,
+            (Some(_), Access::Write) | (Some(Restriction::ListOnly), Access::Read) => {
+                return Err(StoreError::PermissionDenied {
+                    path: self.url.clone(),
+                    source: "access denied".into(),
+                });
+            }
+            _ => {}
+        }
         let Some(dir) = self.dir.clone() else {
             return request.await;
         };
