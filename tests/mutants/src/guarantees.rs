@@ -194,6 +194,19 @@ impl Mutant {
             Mutant::CutCountsFrozenRegion => "B5",
             Mutant::RetiredJournalSkipped => "B5",
             Mutant::PrefixWithoutPrimaries => "B7",
+            Mutant::FenceNeedsCut => "B11",
+            Mutant::FenceClaimedUnconfirmed => "B11",
+            Mutant::FenceForgotten => "B11",
+            Mutant::FenceOfCopy => "B11",
+            Mutant::FenceOfOldHistory => "B11",
+            Mutant::FenceAbandoned => "B11",
+            Mutant::CancelIgnored => "B11",
+            Mutant::ForcedPromotionWaits => "B13",
+            Mutant::SeriesSurvivesRollback => "B12",
+            Mutant::CutHasClusterTime => "B8",
+            Mutant::DistantCutAccepted => "B8",
+            Mutant::StopDropsLastWrites => "B15",
+            Mutant::OptionsReset => "B15",
         }
     }
 }

@@ -447,6 +447,32 @@ pub enum Mutant {
     RetiredJournalSkipped,
     /// A prefix is restored without the keys that decide its locks.
     PrefixWithoutPrimaries,
+    /// Only the coordinator looks for a promotion, and only after a new cut.
+    FenceNeedsCut,
+    /// A promotion claims to have stopped the old primary once it has raised the fence.
+    FenceClaimedUnconfirmed,
+    /// A store does not save that it has found its fence.
+    FenceForgotten,
+    /// The promotion of a past state raises the fence.
+    FenceOfCopy,
+    /// A cluster keeps its fence when it leaves its archive or goes back in time.
+    FenceOfOldHistory,
+    /// A forced promotion never raises the fence that it could not raise at once.
+    FenceAbandoned,
+    /// A cancelled promotion stays ordered.
+    CancelIgnored,
+    /// A coordinator waits for an archive that hangs.
+    ForcedPromotionWaits,
+    /// A cluster that has gone back in time continues its series.
+    SeriesSurvivesRollback,
+    /// A cut is found by placement's time instead of the wall clock.
+    CutHasClusterTime,
+    /// A restore takes the last earlier cut at any distance.
+    DistantCutAccepted,
+    /// `archive stop` does not wait for the last writes.
+    StopDropsLastWrites,
+    /// The options that `archive start` is not given return to their defaults.
+    OptionsReset,
 }
 
 impl Mutant {
@@ -657,6 +683,19 @@ impl Mutant {
         Mutant::CutCountsFrozenRegion,
         Mutant::RetiredJournalSkipped,
         Mutant::PrefixWithoutPrimaries,
+        Mutant::FenceNeedsCut,
+        Mutant::FenceClaimedUnconfirmed,
+        Mutant::FenceForgotten,
+        Mutant::FenceOfCopy,
+        Mutant::FenceOfOldHistory,
+        Mutant::FenceAbandoned,
+        Mutant::CancelIgnored,
+        Mutant::ForcedPromotionWaits,
+        Mutant::SeriesSurvivesRollback,
+        Mutant::CutHasClusterTime,
+        Mutant::DistantCutAccepted,
+        Mutant::StopDropsLastWrites,
+        Mutant::OptionsReset,
     ];
 
     /// Returns the mutant with this name, ignoring case.

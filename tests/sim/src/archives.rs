@@ -3,12 +3,15 @@
 //! The shipped coordinator runs on the bank's machine, through `host`. It crashes, and stalls while
 //! another takes over. The `ledger` has every applied write, and checks each cut against their times. The
 //! `primary`'s operator finally replays every offered cut in a model. A second cluster then follows the
-//! archive under its own faults, and the `standby`'s operator promotes it.
+//! archive under its own faults, and the `standby`'s operator promotes it. In other seeds, two clusters run
+//! side by side, each as a `site` that shares its `storage` with the other.
 
 mod host;
 mod ledger;
 mod primary;
+mod site;
 mod standby;
+mod storage;
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,14 +19,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
-use tinykv_archive::{Archive, Coordinator, Timing};
-use tinykv_backup::{Error, Location};
+use tinykv_archive::{Coordinator, Timing};
+use tinykv_backup::Error;
 use tinykv_proto::archive::Record;
 use tinykv_proto::placement::ArchiveRecordRequest;
 use tinykv_raft::GroupId;
 
 use super::transactions::Net;
 use ledger::Ledger;
+
+use site::SiteState;
+
+pub(super) use site::SITE_TIMING;
+pub(super) use storage::Storage;
 
 /// The URL under which simulated stores find the archive.
 pub(super) const URL: &str = "archive";
@@ -44,12 +52,15 @@ pub(super) enum Script {
     SwitchOver,
     /// Follows the archive of a finished run.
     Follow(Arc<Archives>),
+    /// Only writes these keys. The script of `world/sites` gives the orders.
+    Site(Vec<String>),
 }
 
 /// The archive of one cluster, with its operator and its coordinators.
 pub(super) struct Archives {
     net: Arc<Net>,
-    pub(super) archive: Archive,
+    pub(super) storage: Arc<Storage>,
+    site: Mutex<SiteState>,
     script: Script,
     ledger: Mutex<Ledger>,
     /// Shared with each coordinator that holds the lock for writing.
@@ -69,9 +80,8 @@ impl Archives {
     pub(super) fn new(net: Arc<Net>, script: Script) -> Archives {
         Archives {
             net,
-            archive: Archive {
-                place: Location::in_memory(),
-            },
+            storage: Arc::new(Storage::new()),
+            site: Mutex::default(),
             script,
             ledger: Mutex::default(),
             writers: Arc::default(),
@@ -85,6 +95,9 @@ impl Archives {
 
     /// Runs the script. A promoted standby then awaits `audit`, which checks its accounts.
     pub(super) async fn run(self: Arc<Self>, audit: BoxFuture<'static, ()>) {
+        if let Script::Site(keys) = &self.script {
+            return self.run_site(keys).await;
+        }
         let script = async {
             match &self.script {
                 Script::Follow(primary) => {
@@ -108,7 +121,7 @@ impl Archives {
 
     /// Sometimes keeps a new leader from committing for a few cuts, as busy followers do.
     pub(super) fn on_leader(&self, group: GroupId, now: Duration) {
-        if !self.net.is_closing() && self.net.chance(3) {
+        if self.strikes(3) {
             *self.uncommitted() = Some((group, now + 3 * TIMING.cut));
         }
     }
@@ -130,6 +143,11 @@ impl Archives {
         matches!(self.script, Script::Archive)
     }
 
+    /// Returns whether the cluster has the bank's usual clients.
+    pub(super) fn has_clients(&self) -> bool {
+        matches!(self.script, Script::Archive | Script::SwitchOver)
+    }
+
     pub(super) fn is_standby(&self) -> bool {
         matches!(self.script, Script::Follow(_))
     }
@@ -138,6 +156,14 @@ impl Archives {
     pub(super) fn pending_work(&self) -> Option<String> {
         (!self.is_over.load(Ordering::Relaxed))
             .then(|| format!("the archive's script has no end: {:?}", self.seen))
+    }
+
+    /// Returns the last record that the operator has read.
+    pub(super) fn last_record(&self) -> Record {
+        self.seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -171,7 +197,7 @@ impl Archives {
     }
 
     /// Applies a change to the newest record, once the record allows it.
-    async fn order(&self, change: &(dyn Fn(&mut Record) -> Result<(), Error> + Sync)) {
+    pub(super) async fn order(&self, change: &(dyn Fn(&mut Record) -> Result<(), Error> + Sync)) {
         let mut next = self.wait_until(&|it| change(&mut it.clone()).is_ok()).await;
         // A refusal now means that a call with a lost response has succeeded.
         while change(&mut next).is_ok() {
@@ -193,7 +219,7 @@ impl Archives {
         }
     }
 
-    async fn wait_until(&self, is_done: &(dyn Fn(&Record) -> bool + Sync)) -> Record {
+    pub(super) async fn wait_until(&self, is_done: &(dyn Fn(&Record) -> bool + Sync)) -> Record {
         loop {
             let record = self
                 .net

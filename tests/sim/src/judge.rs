@@ -22,6 +22,7 @@ const MUST_HIT: &[&str] = &[
     "journal_abandoned",
     "standby_promoted",
     "switched_over",
+    "time_restored",
     "store_moved",
     "store_announced_its_address",
     "call_reached_another_cluster",
@@ -136,6 +137,10 @@ const MUST_HIT: &[&str] = &[
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
     "all_volumes_replaced",
+    "site_rolled_back",
+    "fence_acknowledged",
+    "fence_lifted",
+    "time_was_ambiguous",
     "lock_acquired",
     "lock_lost",
     "write_fenced_off",

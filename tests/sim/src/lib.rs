@@ -105,6 +105,8 @@
 //! | M18 | `invariants/heartbeats` |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
 //! | B5 to B8, B10 | `archives`: eight seeds in a hundred |
+//! | B8, B9, B11 to B13, B15 | `world/sites`: one seed in fifty runs a primary beside its standby |
+//! | B1, B2 | `transactions/backups`, `units/backups`: the shipped coordinators |
 //! | K8 | `transactions/commit`: a rejected commit has no effect |
 //! | C3 | `invariants/placement`: the rate at which timestamps advance |
 //! | C4 | the checker |

@@ -82,3 +82,24 @@ fn sample_seeds_run_without_violations() {
 fn a_seed_batch_without_coverage_is_rejected() {
     assert!(check_coverage(&Report::default(), Profile::Quick).is_err());
 }
+
+/// Runs every other row of the table of promotions, from `first` on.
+fn run_table_of_promotions(first: usize) {
+    for seed in crate::world::table_seeds().skip(first).step_by(2) {
+        assert_eq!(
+            run(seed, Profile::Quick, false).violation,
+            None,
+            "replay: cargo run -p tinykv-lab -- sim --seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn the_even_rows_of_the_table_of_promotions_hold() {
+    run_table_of_promotions(0);
+}
+
+#[test]
+fn the_odd_rows_of_the_table_of_promotions_hold() {
+    run_table_of_promotions(1);
+}

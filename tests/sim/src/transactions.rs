@@ -164,7 +164,7 @@ impl Bank {
     }
 
     fn has_tellers(&self) -> bool {
-        self.archives.as_ref().is_none_or(|it| !it.is_standby())
+        self.archives.as_ref().is_none_or(|it| it.has_clients())
             && self.application.is_none()
             && self.program.is_none()
             && self

@@ -19,6 +19,7 @@ mod rot_drill;
 mod salvage;
 mod script;
 mod search;
+mod sites;
 mod size;
 mod space;
 mod space_drill;
@@ -59,6 +60,9 @@ use self::rebuild::RebuildPhase;
 use self::rot_drill::RotDrill;
 use self::script::Script;
 use self::size::Size;
+
+#[cfg(test)]
+pub(super) use self::sites::table_seeds;
 
 /// Minimum number of successful operations for a run to be meaningful.
 const SUCCEEDED_MIN: u64 = 9;
@@ -121,11 +125,16 @@ pub(super) struct World {
     safety_until: Duration,
     /// The progress and deadline of the liveness phase, set once the faults are healed.
     healed: Option<LivenessPhase>,
+    /// The seed, if it runs two sites instead of this cluster.
+    sites_seed: Option<u64>,
 }
 
 impl World {
     /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
     pub(super) fn run(&mut self) -> Option<String> {
+        if let Some(seed) = self.sites_seed {
+            return sites::run(self, seed).err();
+        }
         self.run_events()
             .err()
             .or_else(|| self.check_run().err())

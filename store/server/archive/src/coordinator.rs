@@ -299,7 +299,7 @@ impl<'a> Coordinator<'a> {
         tokio::select! {
             biased;
             done = work => done,
-            () = self.host.sleep(2 * self.timing.batch) => Err(Error::Outage(
+            () = self.host.sleep(2 * self.timing.batch), if !planted(Mutant::ForcedPromotionWaits) => Err(Error::Outage(
                 "the archive does not respond: check its storage, and the way to it".to_owned(),
             )),
         }

@@ -5,6 +5,7 @@
 //! batch is written, and the batch lists these *witnesses*. A region can lose committed writes only if
 //! some of its stores go back in time, and these then lack a cut that the archive says they have noted.
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::Batch;
 
 use crate::ranges::Positions;
@@ -21,7 +22,10 @@ impl Witnessed {
     pub fn lacks(&self, named: u64) -> bool {
         // A coordinator that has stalled may name a cut which the store has since forgotten.
         let is_forgotten = self.0.first().is_some_and(|first| named < *first);
-        named != 0 && !is_forgotten && !self.0.contains(&named)
+        named != 0
+            && !is_forgotten
+            && !self.0.contains(&named)
+            && !planted(Mutant::SeriesSurvivesRollback)
     }
 
     /// Adds a cut, and forgets those before the one that a batch names.

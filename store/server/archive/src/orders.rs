@@ -3,9 +3,42 @@
 use bytes::Bytes;
 use tinykv_backup::Error;
 use tinykv_keys::cluster_version::FENCES_FROM;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Role, Source, Target};
 
 use crate::BaseName;
+
+/// The history of a new archive: seven days.
+const KEEP_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
+
+/// The options of an archive that an operator has given.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// The length of the history.
+    pub keep_ms: Option<u64>,
+    /// Whether the archive includes the users.
+    pub with_users: Option<bool>,
+    /// Whether it includes the settings.
+    pub with_settings: Option<bool>,
+}
+
+impl Options {
+    /// Returns the target at `url`, with the options of `earlier` where none is given.
+    pub fn target(self, url: String, earlier: Option<&Target>) -> Target {
+        let earlier = earlier.filter(|_| !planted(Mutant::OptionsReset));
+        let keep_ms = self.keep_ms.or(earlier.map(|it| it.keep_ms));
+        Target {
+            url,
+            keep_ms: keep_ms.unwrap_or(KEEP_MS_DEFAULT),
+            with_users: self
+                .with_users
+                .unwrap_or(earlier.is_none_or(|it| it.with_users)),
+            with_settings: self
+                .with_settings
+                .unwrap_or(earlier.is_none_or(|it| it.with_settings)),
+        }
+    }
+}
 
 /// Starts archiving, or changes the options of the current archive.
 pub fn start(record: &mut Record, target: &Target) -> Result<(), Error> {
@@ -30,9 +63,16 @@ pub fn stop(record: &mut Record) -> Result<(), Error> {
     require_primary(record)?;
     if record.target.take().is_some() {
         begin_series(record);
-        record.fence_secret.clear();
+        forget_fence(record);
     }
     Ok(())
+}
+
+/// Returns whether a primary's archive has every write that was acknowledged before placement's time
+/// `time_ms`. A coordinator answers any order with a batch, however idle the cluster is.
+pub fn has_archived(record: &Record, time_ms: u64) -> bool {
+    let is_late = |cut: Cut| cut.began_ms >= time_ms || planted(Mutant::StopDropsLastWrites);
+    record.batch > 0 && record.cut.is_some_and(is_late)
 }
 
 /// Closes a primary to clients. It becomes a standby once all its writes are archived.
@@ -120,7 +160,9 @@ pub fn promote(
 pub fn cancel(record: &mut Record) -> Result<(), Error> {
     match &mut record.source {
         Some(source) if source.promotion() != Promotion::NotRequested => {
-            source.set_promotion(Promotion::NotRequested);
+            if !planted(Mutant::CancelIgnored) {
+                source.set_promotion(Promotion::NotRequested);
+            }
             source.adoption = None;
             record.target = None;
             Ok(())
@@ -178,6 +220,13 @@ pub(crate) fn begin_series(record: &mut Record) {
     record.error.clear();
     if let Some(origin) = &mut record.origin {
         origin.is_continued = false;
+    }
+}
+
+/// Ends the cluster's history, so that no promotion of its standbys stops the cluster.
+pub(crate) fn forget_fence(record: &mut Record) {
+    if !planted(Mutant::FenceOfOldHistory) {
+        record.fence_secret.clear();
     }
 }
 

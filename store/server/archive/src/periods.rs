@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Batch, Cut, Period};
 
 use crate::Timing;
@@ -19,7 +20,7 @@ const IGNORED_STEP_MS_MAX: u64 = 1_000;
 
 /// Returns the time of a cut on the wall clock, in milliseconds since 1970.
 pub fn wall_ms(cut: &Cut) -> u64 {
-    if cut.wall_ms == 0 {
+    if cut.wall_ms == 0 || planted(Mutant::CutHasClusterTime) {
         cut.timestamp >> LOGICAL_BITS
     } else {
         cut.wall_ms

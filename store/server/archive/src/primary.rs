@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_backup::Error;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Batch, Cut, Record, Role, Source, Target};
 use tinykv_proto::placement::ArchiveRecordResponse;
 use tokio::sync::{Notify, watch};
@@ -15,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use crate::coordinator::{Activity, Coordinator};
 use crate::cut::NoCut;
 use crate::history::goes_back;
-use crate::orders::begin_series;
+use crate::orders::{begin_series, forget_fence};
 use crate::ranges::Positions;
 use crate::round::{RoundError, Rounds};
 use crate::{Archive, periods};
@@ -138,8 +139,9 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Returns the number of the newest batch, and the batch unless it is damaged.
-    async fn read_newest(&self, url: &str) -> Result<(u64, Option<Batch>), Error> {
+    /// Returns the number of the newest batch, the batch unless it is damaged, and the same with all
+    /// positions unless one of its predecessors is.
+    async fn read_newest(&self, url: &str) -> Result<(u64, Option<Batch>, Option<Batch>), Error> {
         // An archive is not created here, because an empty directory may be a missing mount.
         let archive = Archive::claim(self.open_target(url).await?.place, self.cluster_id()).await?;
         if self.record().is_suspended {
@@ -169,7 +171,7 @@ impl Coordinator<'_> {
             it.gap_reason = reason.to_string();
             // The standbys hold another history now, so their promotion must not stop this one.
             if reason == SeriesEnd::GoneBack {
-                it.fence_secret.clear();
+                forget_fence(it);
             }
         })
         .await
@@ -218,7 +220,7 @@ impl Primary<'_> {
                         positions = capture.positions;
                     }
                     host.on_cut(began, &cut, &positions);
-                    if has_gone_back {
+                    if has_gone_back && !planted(Mutant::SeriesSurvivesRollback) {
                         return SeriesEnd::GoneBack;
                     }
                     self.answered.lock().clone_from(&rounds.answered);

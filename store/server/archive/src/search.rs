@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tinykv_backup::Error;
 use tinykv_backup::manifest::format_ms;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Cut, Period};
 
 use crate::periods::{self, wall_ms};
@@ -142,7 +143,7 @@ impl Archive {
             let Some(next) = cuts.position(|it| it.timestamp > point.cut.timestamp) else {
                 continue;
             };
-            if periods::has_writes_before(&batch, next) {
+            if periods::has_writes_before(&batch, next) && !planted(Mutant::DistantCutAccepted) {
                 return Err(Error::Refused(format!(
                     "{} cannot restore that time, because it has no cuts then: the nearest times are {} and {}",
                     self.place.url(),

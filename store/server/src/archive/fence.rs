@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tinykv_archive::Fence;
 use tinykv_backup::{Error, Location};
+use tinykv_mutants::{Mutant, planted};
 
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
@@ -62,7 +63,7 @@ async fn search(
         return Ok(());
     }
     let fence = Fence::new(open(&role.url)?, role.fence_secret.clone());
-    if fence.is_raised().await? {
+    if fence.is_raised().await? && !planted(Mutant::FenceNeedsCut) {
         tracing::warn!("a standby was promoted, so this store refuses clients from now on");
         cluster.role.on_fence_raised(&role.fence_secret);
     }
@@ -76,6 +77,9 @@ async fn keep_saving(context: &StoreContext) {
         role.mark_changed();
     }
     while role.changed().await.is_ok() {
+        if role.borrow().is_fenced && planted(Mutant::FenceForgotten) {
+            continue;
+        }
         let cluster = Arc::clone(&context.cluster);
         let saved = context.platform.on_pool(move || cluster.role.save()).await;
         if let Ok(Err(error)) = saved {

@@ -15,14 +15,20 @@ use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, Cut};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 use tinykv_replica::StoreId;
 
-use super::Archives;
+use super::{Archives, Script};
 
 /// The network loses single messages, where a real connection would repeat them or break.
 const CALL_TIME_MAX: Duration = Duration::from_millis(500);
 
 impl Archives {
-    fn strikes(&self, one_in: u64) -> bool {
-        !self.net.is_closing() && self.net.chance(one_in)
+    /// Returns whether a random fault happens. A site has only those of its script.
+    pub(super) fn strikes(&self, one_in: u64) -> bool {
+        !self.is_site() && !self.net.is_closing() && self.net.chance(one_in)
+    }
+
+    /// Returns whether the cluster is one of two sites.
+    pub(crate) fn is_site(&self) -> bool {
+        matches!(self.script, Script::Site(_))
     }
 
     fn is_reachable(&self, store: u64) -> bool {
@@ -36,7 +42,7 @@ impl Archives {
                 self.now() + Duration::from_millis(self.net.random_below(800)),
             );
         }
-        unreachable.0 != store || unreachable.1 <= self.now()
+        (unreachable.0 != store || unreachable.1 <= self.now()) && !self.site().has_no_cuts
     }
 }
 
@@ -91,12 +97,12 @@ impl Host for Archives {
         if self.strikes(15) {
             Err(Error::Outage("the storage is down".to_owned()))
         } else {
-            Ok(self.archive.place.clone())
+            self.storage.open()
         }
     }
 
-    fn open_without_keys(&self, url: &str) -> Result<Location, Error> {
-        self.open(url)
+    fn open_without_keys(&self, _: &str) -> Result<Location, Error> {
+        Ok(self.storage.open_without_keys())
     }
 
     /// A removal takes no simulated time, so only writers hold their lock.
@@ -116,6 +122,6 @@ impl Host for Archives {
     }
 
     fn on_cut(&self, began: Duration, cut: &Cut, positions: &Positions) {
-        self.ledger().on_cut(began, cut, positions);
+        self.ledger().on_cut([began, self.now()], cut, positions);
     }
 }

@@ -32,6 +32,8 @@ pub(crate) struct Ledger {
     entries: Vec<Entry>,
     /// The data of each cut, by timestamp.
     cuts: BTreeMap<u64, Data>,
+    /// The times at which the round of each cut began and ended, by timestamp.
+    rounds: BTreeMap<u64, [Duration; 2]>,
     /// The series in which regions were last closed to clients.
     closed_in: Option<u64>,
     /// The data at the instant at which the first region opened again.
@@ -132,8 +134,9 @@ impl Ledger {
             .extend(Some(entry).filter(|it| !it.writes.is_empty()));
     }
 
-    /// Checks a cut whose round began at `began`, and records its data.
-    pub(super) fn on_cut(&mut self, began: Duration, cut: &Cut, positions: &Positions) {
+    /// Checks a cut with the times at which its round began and ended, and records its data.
+    pub(super) fn on_cut(&mut self, round: [Duration; 2], cut: &Cut, positions: &Positions) {
+        let [began, _] = *self.rounds.entry(cut.timestamp).or_insert(round);
         let (included, missing): (Vec<_>, Vec<_>) =
             self.entries.iter().partition(|it| match &it.recorded {
                 Some((anchor, position)) => Some(*position) <= positions.at(anchor),
@@ -155,6 +158,24 @@ impl Ledger {
             .or_default()
             .apply(included.iter().flat_map(|it| &it.writes));
         probe::hit("cut_checked");
+    }
+
+    /// Returns the times at which the round of a cut began and ended.
+    pub(crate) fn round(&self, cut: &Cut) -> [Duration; 2] {
+        self.rounds[&cut.timestamp]
+    }
+
+    /// Returns whether a write has become visible between two times.
+    pub(crate) fn has_write_between(&self, from: Duration, to: Duration) -> bool {
+        self.entries
+            .iter()
+            .any(|it| from < it.visible && it.visible < to)
+    }
+
+    /// Adds the cuts of the history that a rollback has undone.
+    pub(crate) fn add_cuts_of(&mut self, undone: &Ledger) {
+        self.cuts.extend(undone.cuts.clone());
+        self.rounds.extend(undone.rounds.clone());
     }
 
     /// Checks that some data is that of a cut, apart from garbage. `subject` begins the message.

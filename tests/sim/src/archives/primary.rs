@@ -18,7 +18,7 @@ impl Archives {
             .await
             .header;
         Archive::claim(
-            self.archive.place.clone(),
+            self.storage.archive().place,
             header.unwrap_or_default().cluster_id,
         )
         .await
@@ -77,16 +77,17 @@ impl Archives {
     }
 
     /// Replays every offered cut from each base that leads to it.
-    async fn check_offers(&self) -> Result<(), Error> {
-        let catalog = self.archive.catalog().await?;
+    pub(crate) async fn check_offers(&self) -> Result<(), Error> {
+        let archive = self.storage.archive();
+        let catalog = archive.catalog().await?;
         for window in catalog.windows() {
             for name in window.bases {
                 let mut data = Data::default();
-                for segment in &self.archive.base(&name).await?.segments {
+                for segment in &archive.base(&name).await?.segments {
                     data.apply(&self.read_writes(0, segment).await?);
                 }
-                for number in name.after..=window.end {
-                    let batch = self.archive.batch(number).await?;
+                for number in name.usable.min(name.after + 1)..=window.end {
+                    let batch = archive.batch(number).await?;
                     for (index, cut) in (0..).zip(&batch.cuts) {
                         for segment in batch
                             .segments
@@ -111,9 +112,10 @@ impl Archives {
     }
 
     async fn read_writes(&self, batch: u64, segment: &Segment) -> Result<Vec<EngineWrite>, Error> {
-        let text = self.archive.unpack(
+        let archive = self.storage.archive();
+        let text = archive.unpack(
             segment.file.as_bytes(),
-            self.archive.read_file(batch, segment).await?,
+            archive.read_file(batch, segment).await?,
         )?;
         let text =
             text.ok_or_else(|| Error::Refused(format!("a file of batch {batch} is missing")))?;

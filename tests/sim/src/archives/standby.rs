@@ -3,7 +3,7 @@
 use tinykv_archive::orders;
 use tinykv_backup::Error;
 use tinykv_machine::probe;
-use tinykv_proto::archive::{Promotion, Role};
+use tinykv_proto::archive::{Origin, Promotion, Role};
 
 use super::{Archives, URL};
 
@@ -16,6 +16,11 @@ impl Archives {
             .wait_until(&|it| it.role() == Role::Primary && it.is_entered)
             .await
             .origin;
+        self.check_promotion(primary, origin).await;
+    }
+
+    /// Checks that this cluster has just been promoted with the data of a cut of `primary`.
+    pub(crate) async fn check_promotion(&self, primary: &Archives, origin: Option<Origin>) {
         let cut = origin
             .filter(|it| !it.is_torn)
             .and_then(|it| it.cut)
@@ -38,7 +43,7 @@ impl Archives {
 
     /// Copies the batches one by one, as if the primary still ran, and requests the promotion at some point.
     async fn replay(&self, primary: &Archives) -> Result<(), Error> {
-        let (from, to) = (&primary.archive, &self.archive);
+        let (from, to) = (primary.storage.archive(), self.storage.archive());
         let mut paths = vec!["TINYKV".to_owned()];
         for folder in ["bases", "changes", "data"] {
             paths.extend(from.place.paths(folder, "").await?);

@@ -131,6 +131,9 @@ impl<S: StateMachine> AnyHost for Host<S> {
                 self.post(context, Event::StoreDead(message.from.store));
             }
             let archives = context.archives.as_ref();
+            if archives.is_some_and(|it| it.site().lost_region == Some(message.group)) {
+                continue;
+            }
             let keeps_up = log_keeps_up
                 && !archives.is_some_and(|it| it.drops_entries(message.group, context.now()));
             if !message.carries_entries() || keeps_up && self.admit_entries(&message) {

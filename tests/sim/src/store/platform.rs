@@ -52,6 +52,8 @@ use crate::capacities::Capacities;
 /// Timeout of a call to placement, after which the store switches to another member.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
+use crate::archives::{Storage, URL};
+
 /// A slow pool delays one in this many results, by up to `POOL_DELAY_MS_MAX`.
 const POOL_DELAY_ONE_IN: u64 = 6;
 const POOL_DELAY_MS_MAX: u64 = 80;
@@ -76,7 +78,7 @@ pub(super) struct SimPlatform {
     pub(super) writes: Arc<Writes>,
     pub(super) capacities: Option<Arc<Capacities>>,
     pub(super) backups: tinykv_backup::Location,
-    pub(super) archive: Option<tinykv_backup::Location>,
+    pub(super) archive: Option<Arc<Storage>>,
     /// Whether some results of the pool arrive late, so that other requests overtake them.
     pub(super) has_slow_pool: bool,
     /// The settings that replace placement's in a seed with watchers.
@@ -184,16 +186,17 @@ impl Runtime for SimPlatform {
         &self,
         url: &str,
     ) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
-        self.backup_place(url)
+        match self.archive.as_ref().filter(|_| url == URL) {
+            Some(storage) => Ok(storage.open_without_keys()),
+            None => Ok(self.backups.clone()),
+        }
     }
 
     fn backup_place(&self, url: &str) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
-        Ok(self
-            .archive
-            .as_ref()
-            .filter(|_| url == crate::archives::URL)
-            .unwrap_or(&self.backups)
-            .clone())
+        match self.archive.as_ref().filter(|_| url == URL) {
+            Some(storage) => storage.open(),
+            None => Ok(self.backups.clone()),
+        }
     }
 
     fn processors(&self) -> usize {

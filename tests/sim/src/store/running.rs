@@ -100,7 +100,7 @@ impl RunningStore {
             writes: Arc::default(),
             capacities: context.capacities.clone(),
             backups: context.backups.clone(),
-            archive: context.archives.as_ref().map(|it| it.archive.place.clone()),
+            archive: context.archives.as_ref().map(|it| Arc::clone(&it.storage)),
             has_slow_pool: context.units.is_some() || context.has_only_feeds(),
             feed_settings: context.feeds.as_ref().map(|it| it.settings),
         });

@@ -42,7 +42,8 @@ impl World {
         let network_drill = NetworkDrill::of(seed, setup);
         let rot_drill = RotDrill::of(seed, setup);
         let is_drill = drill.is_some() || rot_drill.is_some() || network_drill.is_some();
-        let is_drill = is_drill || space_drill::is_drill(seed, setup.profile);
+        let has_sites = focus::has_sites(seed, setup.profile);
+        let is_drill = is_drill || has_sites || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
             Drill::without_other_faults(setup)
         } else {
@@ -65,19 +66,13 @@ impl World {
         size = plot.map_or(size, |it| it.resize(size, &mut random));
         let has_archive = focus::has_archive(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
-        if focus::has_own_clients(seed, setup.profile) || rebuild.is_some() || has_archive {
+        if focus::needs_placement(seed, setup.profile) || rebuild.is_some() {
             size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
-        let stores: Vec<Store> = (0..size.stores)
-            .map(|index| store_host(index, &size, focus, setup, &mut random))
-            .map(|host| match (&network_drill, plot) {
-                // A store whose log is often full reports that it has no space.
-                (Some(_), _) | (_, Some(Plot::UnequalDisks)) => host.with_large_log(),
-                _ => host,
-            })
-            .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
-            .collect();
+        let hosts =
+            (0..size.stores).map(|index| store_host(index, &size, focus, setup, &mut random));
+        let stores = stores(hosts, network_drill.as_ref(), plot, &member_ids);
         let members = founders(&member_ids, setup, &mut random);
         let kinds = Keys::generate(size.keys_multiplier, &mut random);
         let keys = kinds.all();
@@ -128,6 +123,7 @@ impl World {
             last_writes: 0,
             safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
+            sites_seed: has_sites.then_some(seed),
         }
         .with_units(seed, focus)
         .with_limits(seed, plot)
@@ -268,4 +264,25 @@ pub(super) fn store_host(
     }
     host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
     host
+}
+
+/// Puts a store on each host.
+fn stores(
+    hosts: impl Iterator<Item = Host<ObservedMachine<StoreMachine>>>,
+    network_drill: Option<&NetworkDrill>,
+    plot: Option<Plot>,
+    member_ids: &[StoreId],
+) -> Vec<Store> {
+    // A store whose log is often full reports that it has no space.
+    let has_large_log = network_drill.is_some() || plot == Some(Plot::UnequalDisks);
+    hosts
+        .map(|it| {
+            if has_large_log {
+                it.with_large_log()
+            } else {
+                it
+            }
+        })
+        .map(|host| Store::new(host, Contacts::new(member_ids.to_vec())))
+        .collect()
 }

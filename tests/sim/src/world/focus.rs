@@ -10,7 +10,10 @@ use super::size::Size;
 use super::space_drill;
 
 /// A focus gets one or two seeds in this many.
-const SEEDS_PER_FOCUS: u64 = 50;
+pub(super) const SEEDS_PER_FOCUS: u64 = 50;
+
+/// The first seed with two sites.
+pub(super) const SITES_SEED: u64 = 39;
 
 /// The gate and the bug bank take their seeds from below this one. Fewer of those have units, which
 /// take twice as long.
@@ -66,9 +69,12 @@ pub(super) fn program(seed: u64, profile: Profile) -> Option<Program> {
     }
 }
 
-/// Returns whether the seed replaces the usual clients with ones that need placement.
-pub(super) fn has_own_clients(seed: u64, profile: Profile) -> bool {
-    has_units(seed, profile) || has_only_feeds(seed, profile) || program(seed, profile).is_some()
+/// Returns whether the seed has clients or an archive that need placement.
+pub(super) fn needs_placement(seed: u64, profile: Profile) -> bool {
+    let has_own_clients = has_units(seed, profile)
+        || has_only_feeds(seed, profile)
+        || program(seed, profile).is_some();
+    has_own_clients || has_archive(seed, profile) || has_sites(seed, profile)
 }
 
 /// Returns whether watchers join the seed's other clients, provided that it has a bank.
@@ -79,6 +85,11 @@ pub(super) fn may_add_watchers(seed: u64) -> bool {
 /// Returns whether the seed writes an archive, which a second cluster then follows.
 pub(super) fn has_archive(seed: u64, profile: Profile) -> bool {
     profile.expects_full_coverage() && matches!(seed % 100, 2 | 17 | 18 | 29 | 38 | 52 | 79 | 87)
+}
+
+/// Returns whether the seed runs a primary and its standby side by side.
+pub(super) fn has_sites(seed: u64, profile: Profile) -> bool {
+    profile.expects_full_coverage() && seed % SEEDS_PER_FOCUS == SITES_SEED
 }
 
 /// Returns whether the seed's clients also read at followers.

@@ -188,9 +188,15 @@ impl World {
 
     pub(super) fn call_placement(&mut self, client: usize, call: u64, question: Question) {
         // Switch members occasionally, so that a client does not keep calling an unresponsive one.
-        // After healing it stays with the leader, as a real client does.
+        // After healing it stays with the leader, as a real client does. So does that of a site, whose
+        // only faults are those of its row.
+        let is_site = self
+            .context
+            .archives
+            .as_ref()
+            .is_some_and(|it| it.is_site());
         if self.context.random.chance(8)
-            && (self.healed.is_none()
+            && (self.healed.is_none() && !is_site
                 || self.contacts[client].presumed_leader() != self.serving_member())
         {
             self.contacts[client].switch_to(None);

@@ -1,6 +1,7 @@
 //! Promotes a standby: closes its archive, stops the old primary, and opens the regions.
 
 use tinykv_backup::Error;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{self as pb, Batch, Origin, Role};
 use tinykv_proto::placement::ArchiveRecordRequest;
 
@@ -59,7 +60,8 @@ impl Standby<'_> {
         // Stop the old primary before any region opens, so that the two never both accept writes if it
         // can be reached (B11).
         let old = self.stop_old_primary(&progress).await?;
-        let pending = (old == OldPrimary::Unreached).then(|| pb::Fence {
+        let is_pending = old == OldPrimary::Unreached && !planted(Mutant::FenceAbandoned);
+        let pending = is_pending.then(|| pb::Fence {
             url: source.url.clone(),
             secret: source.fence_secret.clone(),
         });
@@ -106,7 +108,9 @@ impl Standby<'_> {
             && coordinator.record().cut.is_some_and(|it| it.is_sealed);
         match progress {
             // A copy of a past state leaves the primary running.
-            _ if source.until != 0 => return Ok(OldPrimary::Unconfirmed),
+            _ if source.until != 0 && !planted(Mutant::FenceOfCopy) => {
+                return Ok(OldPrimary::Unconfirmed);
+            }
             _ if source.fence_secret.is_empty() && is_sealed => return Ok(OldPrimary::Stopped),
             _ if source.fence_secret.is_empty() => return Ok(OldPrimary::Unconfirmed),
             Progress::Failed(Error::Outage(_)) => return Ok(OldPrimary::Unreached),
@@ -120,6 +124,7 @@ impl Standby<'_> {
             Ok((answer.await?, fence))
         };
         let (answer, fence) = match coordinator.ask_archive(Box::pin(raising)).await {
+            Ok(_) if planted(Mutant::FenceClaimedUnconfirmed) => return Ok(OldPrimary::Stopped),
             _ if is_sealed => return Ok(OldPrimary::Stopped),
             Ok((Some(answer), fence)) if !source.has_primary_left => (answer, fence),
             Ok(_) => return Ok(OldPrimary::Unconfirmed),

@@ -126,7 +126,7 @@ async fn await_last_writes(
     time_ms: u64,
     global: &Global,
 ) -> Result<(Record, Option<String>), Failure> {
-    // A coordinator answers any order with a batch, however idle the cluster is.
+    // An order that changes nothing makes the coordinator write a batch.
     site.order(&|_| Ok(())).await?;
     let began = Instant::now();
     let (mut batch, mut advanced_at) = (0, began);
@@ -136,7 +136,7 @@ async fn await_last_writes(
             (batch, advanced_at) = (record.batch, Instant::now());
         }
         let waited = advanced_at.elapsed();
-        let has_writes = record.batch > 0 && record.cut.is_some_and(|it| it.began_ms >= time_ms);
+        let has_writes = orders::has_archived(&record, time_ms);
         let problem = match &record.error[..] {
             _ if has_writes && record.restorable_from > 0 => return Ok((record, None)),
             _ if has_writes && began.elapsed() > PROBLEM_WAIT_MAX => "its base is not complete",

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
+use tinykv_archive::orders;
 use tinykv_backup::Location;
 use tinykv_console::failure::Failure;
 use tinykv_proto::archive::Target;
 
 /// The shortest history.
 const KEEP_MIN: Duration = Duration::from_secs(10);
-
-/// The history of a new archive.
-const KEEP_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -42,14 +40,12 @@ impl Options {
             )));
         }
         let to_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let keep_ms = self.keep.map(to_ms).or(earlier.map(|it| it.keep_ms));
-        let had_users = earlier.is_none_or(|it| it.with_users);
-        let had_settings = earlier.is_none_or(|it| it.with_settings);
-        Ok(Target {
-            url: Location::parse_url(url)?,
-            keep_ms: keep_ms.unwrap_or(to_ms(KEEP_DEFAULT)),
-            with_users: self.with_users || had_users && !self.without_users,
-            with_settings: self.with_settings || had_settings && !self.without_settings,
-        })
+        let choice = |with: bool, without: bool| (with || without).then_some(with);
+        let given = orders::Options {
+            keep_ms: self.keep.map(to_ms),
+            with_users: choice(self.with_users, self.without_users),
+            with_settings: choice(self.with_settings, self.without_settings),
+        };
+        Ok(given.target(Location::parse_url(url)?, earlier))
     }
 }
