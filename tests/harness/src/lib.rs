@@ -14,6 +14,7 @@ pub mod cost;
 pub mod draw;
 pub mod exact;
 mod exit;
+mod fake_clock;
 pub mod fixtures;
 mod group;
 pub mod health;
@@ -45,6 +46,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+pub use fake_clock::FakeClock;
 pub use group::ControlGroup;
 pub use pause::pause_between_polls;
 pub use ports::free_ports;

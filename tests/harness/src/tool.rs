@@ -53,17 +53,7 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-/// Returns the path of libfaketime, which fakes a process's wall clock.
-pub(crate) fn faketime() -> Option<PathBuf> {
-    let roots = ["/usr/lib", "/usr/local/lib", "/usr/lib64"].map(Path::new);
-    let below = roots
-        .iter()
-        .flat_map(|root| std::fs::read_dir(root).into_iter().flatten().flatten())
-        .map(|entry| entry.path());
-    roots
-        .iter()
-        .map(|root| root.to_path_buf())
-        .chain(below)
-        .map(|dir| dir.join("faketime/libfaketimeMT.so.1"))
-        .find(|library| library.is_file())
+/// Returns whether a process exists.
+pub(crate) fn is_alive(id: u32) -> bool {
+    Path::new("/proc").join(id.to_string()).exists()
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tinykv_env::OsEnv;
 
-use crate::tool::{find, run};
+use crate::tool::{find, is_alive, run};
 
 /// The shutdown ioctl of ext4 and xfs, `_IOR('X', 125, u32)`. It blocks all further writes to the
 /// disk, like a power cut.
@@ -283,9 +283,4 @@ pub(super) fn prefix() -> String {
 fn owner(name: &str) -> Option<u32> {
     let (owner, _) = name.strip_prefix(PREFIX)?.split_once('-')?;
     owner.parse().ok()
-}
-
-/// Returns whether a process with this id exists.
-pub(super) fn is_alive(id: u32) -> bool {
-    Path::new("/proc").join(id.to_string()).exists()
 }

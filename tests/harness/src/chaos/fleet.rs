@@ -9,9 +9,9 @@ use tinykv_proto::placement::OverviewResponse;
 
 use crate::health::{leading_member, overview, store_of};
 use crate::network::{Host, Network};
-use crate::{Cluster, Node, Output};
+use crate::{Cluster, FakeClock, Node, Output};
 
-use super::disk::{Disk, Kind, LogDisk, is_alive, prefix};
+use super::disk::{Disk, Kind, LogDisk, prefix};
 
 /// Number of placement members.
 pub(super) const PLACEMENTS: usize = 3;
@@ -24,8 +24,8 @@ pub(super) struct Requirements {
     /// Kinds of file system, assigned to the processes round-robin. If empty, the processes share
     /// the host's disk.
     pub(super) disks: Vec<Kind>,
-    /// Path of libfaketime, which offsets a process's wall clock by the amount given in a file.
-    pub(super) faketime: Option<String>,
+    /// Whether each process has clocks of its own.
+    pub(super) fake_clocks: bool,
     /// Whether the stores verify their files all the time.
     pub(super) verifies_often: bool,
     /// Whether each process writes its log to a small dedicated disk.
@@ -45,8 +45,9 @@ pub(super) struct Fleet {
     pub(super) disks: Vec<Disk>,
     /// Log disks by node index; empty if the logs are on the host's disk.
     pub(super) logs: Vec<LogDisk>,
-    dir: TempDir,
-    _faketime: Option<Faketime>,
+    /// Wall clocks by node index; empty if the processes share the host's.
+    clocks: Vec<FakeClock>,
+    _dir: TempDir,
 }
 
 impl Fleet {
@@ -64,6 +65,7 @@ impl Fleet {
             .map_err(failed)?;
         let mut disks = Vec::new();
         let mut logs = Vec::new();
+        let mut clocks = Vec::new();
         let mut planned = Vec::new();
         for node in 0..PLACEMENTS + STORES {
             let mut process = network.plan(Host::Own(Fleet::node(node))).map_err(failed)?;
@@ -74,10 +76,12 @@ impl Fleet {
                 site.data_dir = Some(disk.data_dir());
                 disks.push(disk);
             }
-            if let Some(library) = &wants.faketime {
+            if wants.fake_clocks {
+                let clock =
+                    FakeClock::new(dir.path().join(format!("clock-{node}"))).map_err(failed)?;
                 site.clock_ahead = Some(random.below(100_000));
-                site.environment = faketime(library, &Fleet::clock_file(dir.path(), node));
-                std::fs::write(Fleet::clock_file(dir.path(), node), "+0").map_err(failed)?;
+                site.environment = clock.environment();
+                clocks.push(clock);
             }
             if wants.log_disks {
                 let disk = LogDisk::new(dir.path(), &format!("log-{node}"))?;
@@ -105,8 +109,8 @@ impl Fleet {
             neighbour,
             disks,
             logs,
-            dir,
-            _faketime: wants.faketime.as_ref().map(|_| Faketime),
+            clocks,
+            _dir: dir,
         })
     }
 
@@ -156,58 +160,7 @@ impl Fleet {
 
     /// Sets the wall clock offset of a process.
     pub(super) fn set_clock(&self, place: usize, seconds_ahead: i64) -> Result<(), String> {
-        let file = Fleet::clock_file(self.dir.path(), place);
-        // The rename is atomic, so a process never reads a partial file.
-        let new = file.with_extension("new");
-        std::fs::write(&new, format!("{seconds_ahead:+}"))
-            .and_then(|()| std::fs::rename(&new, &file))
-            .map_err(|error| error.to_string())
-    }
-
-    fn clock_file(dir: &Path, place: usize) -> std::path::PathBuf {
-        dir.join(format!("clock-{place}"))
-    }
-}
-
-/// Returns the environment variables that make a process read its wall clock offset from `file`.
-fn faketime(library: &str, file: &Path) -> Vec<(String, String)> {
-    [
-        ("LD_PRELOAD", library.to_owned()),
-        (
-            "FAKETIME_TIMESTAMP_FILE",
-            file.to_string_lossy().into_owned(),
-        ),
-        ("FAKETIME_CACHE_DURATION", "1".to_owned()),
-        // Monotonic clocks are controlled by the process's time namespace instead.
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-        ("DONT_FAKE_MONOTONIC", "1".to_owned()),
-        ("NO_FAKE_STAT", "1".to_owned()),
-    ]
-    .map(|(name, value)| (name.to_owned(), value))
-    .to_vec()
-}
-
-/// A guard that, on drop, removes the shared memory that libfaketime left behind for killed
-/// processes.
-#[derive(Debug)]
-struct Faketime;
-
-impl Drop for Faketime {
-    fn drop(&mut self) {
-        let left = std::fs::read_dir("/dev/shm")
-            .into_iter()
-            .flatten()
-            .flatten();
-        for entry in left {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let owner = name
-                .strip_prefix("faketime_shm_")
-                .or_else(|| name.strip_prefix("sem.faketime_sem_"))
-                .and_then(|id| id.parse().ok());
-            if owner.is_some_and(|owner| !is_alive(owner)) {
-                // If this fails, the next run retries.
-                let _ = std::fs::remove_file(entry.path());
-            }
-        }
+        let set = self.clocks[place].set(seconds_ahead);
+        set.map_err(|error| error.to_string())
     }
 }

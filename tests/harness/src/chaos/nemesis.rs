@@ -25,8 +25,9 @@ use tokio::time::sleep;
 use super::disk::Kind;
 use super::fleet::{Fleet, Requirements};
 use super::load::{DISK_FULL, History};
+use crate::FakeClock;
 use crate::network::Network;
-use crate::tool::{faketime, find};
+use crate::tool::find;
 use partition::Shape;
 
 /// A kind of fault.
@@ -125,10 +126,7 @@ impl Nemesis {
             Nemesis::PowerXfs => Kind::Xfs.missing_requirement(),
             Nemesis::Quota => Kind::Btrfs.missing_requirement(),
             Nemesis::Fsync | Nemesis::HungDisk | Nemesis::SlowDisk => package("strace", "strace"),
-            Nemesis::Clock => match faketime() {
-                Some(_) => None,
-                None => Some("libfaketime is not installed (Debian: libfaketime)".to_owned()),
-            },
+            Nemesis::Clock => FakeClock::missing_requirement(),
             _ => None,
         }
     }
@@ -141,13 +139,9 @@ impl Nemesis {
             Nemesis::Quota => vec![Kind::Btrfs],
             _ => Vec::new(),
         };
-        let faketime = match self {
-            Nemesis::Clock => faketime().map(|library| library.to_string_lossy().into_owned()),
-            _ => None,
-        };
         Requirements {
             disks,
-            faketime,
+            fake_clocks: self == Nemesis::Clock,
             verifies_often: self == Nemesis::Rot,
             log_disks: self == Nemesis::Log,
             neighbour: self == Nemesis::Vanish,
