@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::ops::Range;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use crate::program;
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Duration of one write measurement, with or without a backup. It is long enough for a busy store
-/// to write a backup file.
-const WRITE_DURATION: Duration = Duration::from_secs(60);
+/// to write many backup files.
+const WRITE_DURATION: Duration = Duration::from_secs(15);
 
 /// Duration of the warm-up and of a read measurement.
 const SHORT_DURATION: Duration = Duration::from_secs(5);
@@ -188,7 +189,7 @@ async fn wait_until_idle(cluster: &Cluster) -> Outcome<()> {
 }
 
 /// Returns the ratio of put throughput during a backup to that without one. The two measurements
-/// alternate, because a machine's speed drifts by more than a backup costs. Each backup is
+/// alternate, because a machine's speed drifts by more than a backup costs. The last backup is
 /// cancelled at the end of its measurement.
 async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
     let put = |client: RawClient, random: u64| async move {
@@ -204,28 +205,39 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
         &cluster.placements(),
         WRITE_DURATION,
     )));
-    let (mut rates, mut written_mib) = ([Vec::new(), Vec::new()], Vec::new());
+    let (mut rates, mut mib_per_s) = ([Vec::new(), Vec::new()], Vec::new());
     rate(client, SHORT_DURATION, put).await;
     for has_backup in [false, true, true, false].repeat(2) {
         let place = tempfile::tempdir()?;
-        let request = StartRequest {
-            url: place.path().display().to_string(),
-            ..StartRequest::default()
-        };
-        let backup = Job::new(Arc::<tinykv_backup::Cluster>::clone(&stores), &request).await?;
         rates[usize::from(has_backup)].push(tokio::select! {
             rate = rate(client, WRITE_DURATION, put) => rate,
-            ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),
+            Err(error) = repeat_backups(&stores, place.path()), if has_backup => return Err(error),
         });
         if has_backup {
-            let files = place.path().join("data").read_dir().into_iter().flatten();
+            let backups = place.path().read_dir()?.flatten();
+            let files =
+                backups.flat_map(|it| it.path().join("data").read_dir().into_iter().flatten());
             let sizes = files.flatten().flat_map(|it| it.metadata());
-            written_mib.push(sizes.map(|it| it.len()).sum::<u64>() >> 20);
+            let mib = sizes.map(|it| it.len()).sum::<u64>() >> 20;
+            mib_per_s.push(mib / WRITE_DURATION.as_secs());
         }
     }
     println!("puts a second without a backup and with one: {rates:.0?}");
-    println!("MiB that these backups wrote: {written_mib:?}");
+    println!("MiB a second that these backups wrote: {mib_per_s:?}");
     Ok(rates[1].iter().sum::<f64>() / rates[0].iter().sum::<f64>())
+}
+
+/// Makes one full backup after the other, each in a new directory below `parent`.
+async fn repeat_backups(stores: &Arc<tinykv_backup::Cluster>, parent: &Path) -> Outcome<()> {
+    for number in 0_u64.. {
+        let request = StartRequest {
+            url: parent.join(number.to_string()).display().to_string(),
+            ..StartRequest::default()
+        };
+        let backup = Job::new(Arc::<tinykv_backup::Cluster>::clone(stores), &request).await?;
+        backup.run().await?;
+    }
+    Ok(())
 }
 
 /// Returns the successful calls per second of 64 concurrent callers. Each call receives a random
