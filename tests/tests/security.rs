@@ -5,6 +5,7 @@ mod bad_input;
 mod callers;
 mod clients;
 mod direct;
+mod drills;
 mod feeds;
 mod grants;
 mod guide;
@@ -14,6 +15,7 @@ mod redis;
 mod redis_types;
 mod rotation;
 mod rpcs;
+mod standby;
 mod strangers;
 mod tikv_rust;
 mod units;
@@ -24,6 +26,7 @@ use std::time::Duration;
 
 use tinykv_client::{Credentials, Options, RawClient, Tls};
 use tinykv_cluster::{Cluster, Node};
+use tinykv_env::OsEnv;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::{interval, timeout};
@@ -51,14 +54,38 @@ impl Secured {
 
     /// Starts a cluster that requires TLS.
     async fn without_users(members: usize, stores: usize) -> Secured {
-        let mut secured = Secured::planned(members, stores).await;
-        for node in secured.cluster.nodes() {
-            secured.set_tls(node, "required");
+        Secured::planned(members, stores).await.start().await
+    }
+
+    /// Starts another cluster of one member and one store, with this one's certificates and no users.
+    async fn second_site(&self) -> Secured {
+        let cluster = Cluster::new(Path::new(PROGRAM), 1, 1).expect("a plan");
+        let site = Secured { cluster };
+        std::os::unix::fs::symlink(self.file("certs"), site.file("certs")).expect("linked");
+        site.start().await
+    }
+
+    async fn start(mut self) -> Secured {
+        for node in self.cluster.nodes() {
+            self.set_tls(node, "required");
         }
-        secured.cluster.start_all().expect("they start");
-        secured.save_profile().await;
-        secured.until_healthy().await;
-        secured
+        self.cluster.start_all().expect("they start");
+        self.save_profile().await;
+        self.until_healthy().await;
+        self
+    }
+
+    /// Waits until all writes of `primary` so far are archived or replayed.
+    async fn await_cut(&self, primary: &Secured) {
+        let now_ms = OsEnv::shared().wall_clock().as_millis() as u64;
+        self.until("a cut", async || {
+            // An idle cluster writes few batches.
+            primary.ctl("del nothing").await;
+            let status = self.ctl("archive status -o json").await.stdout;
+            let status = serde_json::from_slice::<serde_json::Value>(&status);
+            status.is_ok_and(|it| it["cut_ms"].as_u64() > Some(now_ms))
+        })
+        .await;
     }
 
     /// Starts one member and one store with authentication enabled. `reader` and `writer` have

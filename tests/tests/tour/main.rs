@@ -2,12 +2,12 @@
 //! lists. The program `cluster` has the others.
 
 mod command_line;
-mod drills;
 mod jobs;
 mod kill9;
 mod operations;
 mod protocols;
 mod scaling;
+mod standby;
 mod tikv_python;
 mod transactions;
 mod typed;
