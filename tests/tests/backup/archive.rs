@@ -8,17 +8,7 @@ use tinykv_cluster::resp::{Answer, Connection};
 use tinykv_cluster::{Cluster, Node, ProcessConfig, Site, Tmpfs, free_ports, scenario};
 use tinykv_command::locking::Decision;
 
-use super::{PATIENCE, await_archive, await_cut, cluster, files, fill};
-
-/// Waits until all writes are archived in `a`, and returns the end of the archive.
-fn archived_time(cluster: &Cluster) -> String {
-    await_cut(cluster, cluster);
-    let status = cluster.json("archive status a");
-    let newest = status["periods"]
-        .as_array()
-        .and_then(|it| it.last()?["to"].as_str());
-    newest.expect("it has a base").to_owned()
-}
+use super::{PATIENCE, archived_time, await_archive, await_cut, cluster, files, fill};
 
 #[tokio::test]
 async fn an_exact_restore_undoes_writes_of_every_kind() {
