@@ -254,6 +254,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
         for (address, path, need) in [
             (store, "/livez", Stranger),
             (store, "/readyz", Stranger),
+            (store, "/primary", Stranger),
             (store, "/health", Stranger),
             (store, "/metrics", User),
             (member, "/health", Stranger),

@@ -18,9 +18,8 @@ pub(crate) enum RequiredAccess {
 impl RequiredAccess {
     pub(crate) fn for_path(path: &str) -> Option<RequiredAccess> {
         Some(match path.rsplit_once('/')? {
-            ("", "health" | "livez" | "readyz") | ("/grpc.health.v1.Health", "Check" | "Watch") => {
-                RequiredAccess::Nothing
-            }
+            ("", "health" | "livez" | "readyz" | "primary")
+            | ("/grpc.health.v1.Health", "Check" | "Watch") => RequiredAccess::Nothing,
 
             ("/tinykv.peer.Peer" | "/tinykv.placement.Members" | "/tinykv.store.Bus", _)
             | ("/tinykv.store.Store", "RawLocking")
