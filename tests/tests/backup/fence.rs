@@ -127,3 +127,21 @@ async fn a_clock_that_is_a_day_ahead_is_named_before_the_primary_stops() {
     standby.json("txn put k002 v");
     wait_until("the primary stops", || is_read_only(&primary));
 }
+
+#[tokio::test]
+async fn a_second_standby_is_not_promoted_after_a_forced_first() {
+    let ((primary, first), second) = tokio::join!(primary_and_standby(), cluster(1));
+    let [archive, lost] = ["a", "lost"].map(|it| primary.log_dir().join(it));
+    second.json(&format!("standby follow {} --wait", archive.display()));
+    fs::rename(&archive, &lost).expect("renamed");
+    first.json("standby promote --force --yes");
+    fs::rename(&lost, &archive).expect("renamed");
+    await_archive(&first, |it| it.is_null());
+
+    wait_until("the second standby notices the fence", || {
+        let promotion = second.ctl(&["standby", "promote", "--yes"]);
+        assert!(!promotion.status.success());
+        String::from_utf8_lossy(&promotion.stderr).contains("another cluster was promoted")
+    });
+    await_archive(&second, |it| it["is_promoting"] == false);
+}

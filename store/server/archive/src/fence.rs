@@ -41,16 +41,21 @@ impl Fence {
         }
     }
 
+    /// Returns whether the promotion of a cluster other than `cluster` has raised the fence.
+    pub(crate) async fn is_raised_by_other(&self, cluster: u64) -> Result<bool, Error> {
+        let found = self.read().await?;
+        Ok(found.is_some_and(|it| !it.starts_with(&self.signature(cluster))))
+    }
+
     /// Raises the fence for a promotion of `cluster`, and returns the acknowledgement to wait for. Returns
     /// `None` if another cluster has raised it, which then may serve clients itself.
     pub(crate) async fn raise(&self, cluster: u64, number: u64) -> Result<Option<String>, Error> {
         // An empty directory may be a missing mount, which the primary does not see.
         self.place.contents().await?;
-        let own = format!("{} {cluster} ", self.hash("proof"));
-        if self.read().await?.is_some_and(|it| !it.starts_with(&own)) {
+        if self.is_raised_by_other(cluster).await? {
             return Ok(None);
         }
-        let contents = format!("{own}{number}\n");
+        let contents = format!("{}{number}\n", self.signature(cluster));
         self.place
             .create(&self.path_with_proof(), Bytes::new())
             .await?;
@@ -82,6 +87,11 @@ impl Fence {
         let found = self.place.get(&self.path()).await?;
         let text = found.map(|it| String::from_utf8_lossy(&it).into_owned());
         Ok(text.filter(|it| it.starts_with(&self.hash("proof"))))
+    }
+
+    /// Returns the beginning of the contents that a cluster writes.
+    fn signature(&self, cluster: u64) -> String {
+        format!("{} {cluster} ", self.hash("proof"))
     }
 
     fn path(&self) -> String {

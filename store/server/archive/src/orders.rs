@@ -8,6 +8,9 @@ use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Role, Source, Target}
 
 use crate::BaseName;
 
+/// The beginning of a standby's error once it can no longer be promoted without force.
+pub const OTHER_WAS_PROMOTED: &str = "another cluster was promoted";
+
 /// The history of a new archive: seven days.
 const KEEP_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
 

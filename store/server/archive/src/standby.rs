@@ -15,7 +15,7 @@ use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Replay, Segment, Sour
 
 use crate::coordinator::{Activity, Coordinator};
 use crate::history::continues;
-use crate::orders::is_at_cut;
+use crate::orders::{OTHER_WAS_PROMOTED, is_at_cut};
 use crate::{Archive, BaseName};
 
 /// Maximum number of batches that are replayed together.
@@ -187,6 +187,7 @@ impl Standby<'_> {
                 return archive.batch(next).await.map(|_| Progress::Advanced);
             }
             self.check_last_batch(&archive).await?;
+            self.check_fence().await?;
             // A base of 0.1.4, or an order of its tinykv-ctl, leaves the standby without a configuration.
             if !source.has_configuration
                 && coordinator.cluster_version() >= FENCES_FROM
@@ -217,8 +218,8 @@ impl Standby<'_> {
             (0, _) if batch.series != source.series => return Err(gap(&batch.gap_reason)),
             (0, _) if !is_continued => return Err(gap(ARCHIVE_HAS_GONE_BACK)),
             (0, _) => return self.check_version(batch.cluster_version),
-            (_, "") => "another cluster was promoted, and writes no archive".to_owned(),
-            (_, url) => format!("another cluster was promoted: run `standby follow {url}`"),
+            (_, "") => format!("{OTHER_WAS_PROMOTED}, and writes no archive"),
+            (_, url) => format!("{OTHER_WAS_PROMOTED}: run `standby follow {url}`"),
         };
         Err(Error::Refused(problem))
     }
@@ -235,6 +236,21 @@ impl Standby<'_> {
         is_current
             .then_some(())
             .ok_or_else(|| gap(ARCHIVE_HAS_GONE_BACK))
+    }
+
+    /// Fails if another standby was promoted by force, which leaves a fence but no closing batch.
+    async fn check_fence(&self) -> Result<(), Error> {
+        let (coordinator, source) = (self.coordinator, self.source());
+        if source.fence_secret.is_empty() {
+            return Ok(());
+        }
+        let fence = coordinator.fence(&source.url, &source.fence_secret)?;
+        if fence.is_raised_by_other(coordinator.cluster_id()).await? {
+            return Err(Error::Refused(format!(
+                "{OTHER_WAS_PROMOTED} by force: follow its archive with a new cluster"
+            )));
+        }
+        Ok(())
     }
 
     fn check_version(&self, needed: u32) -> Result<(), Error> {

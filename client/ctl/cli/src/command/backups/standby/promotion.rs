@@ -76,18 +76,28 @@ impl Promote {
             Ok(())
         })
         .await?;
+        show_origin(self.await_outcome(site, global).await?, global);
+        Ok(())
+    }
+
+    /// Waits until the cluster serves clients. Fails if the promotion ends without that.
+    async fn await_outcome(&self, site: &Site, global: &Global) -> Result<Option<Origin>, Failure> {
+        let has_lost =
+            |it: &Record| !self.force && it.error.starts_with(orders::OTHER_WAS_PROMOTED);
         let is_over = |it: &Record| match &it.source {
-            Some(source) => source.promotion() == Promotion::NotRequested,
+            Some(source) => source.promotion() == Promotion::NotRequested || has_lost(it),
             None => it.is_entered && (it.target.is_none() || it.batch > 0 || !it.error.is_empty()),
         };
         let record = site.wait_until(global.timeout, &is_over).await;
         let record = record.map_err(|it| it.with_line("`standby cancel` ends the promotion"))?;
-        if record.role() != Role::Primary {
+        if has_lost(&record) {
+            site.order(&orders::cancel).await?;
+            return Err(Failure::Refused(record.error));
+        } else if record.role() != Role::Primary {
             return Err(Failure::Refused("the promotion was cancelled".to_owned()));
         }
         site.await_open_stores().await;
-        show_origin(record.origin, global);
-        Ok(())
+        Ok(record.origin)
     }
 }
 
