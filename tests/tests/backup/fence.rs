@@ -4,12 +4,21 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use tinykv_cluster::Node;
+use tinykv_cluster::{Cluster, Node};
 
 use super::{
-    await_archive, await_cut, cluster, cluster_with_clock, is_read_only, primary_and_standby,
-    wait_until,
+    await_archive, await_cut, cluster, cluster_with_clock, files, is_read_only,
+    primary_and_standby, wait_until,
 };
+
+/// Orders a promotion, and stops waiting for it.
+fn abandon_promotion(standby: &Cluster) {
+    let promotion = Command::new(standby.binary())
+        .args(["-u", &standby.placements()[0]])
+        .args(["standby", "promote", "--yes", "--timeout", "2"])
+        .output();
+    assert!(!promotion.expect("it runs").status.success());
+}
 
 #[tokio::test]
 async fn an_old_primary_without_placement_stops_and_stays_stopped() {
@@ -56,11 +65,7 @@ async fn a_pending_promotion_is_shown_and_can_be_cancelled() {
     symlink(&archive, &mount).expect("linked");
     standby.json("standby follow mount --wait");
     fs::remove_file(&mount).expect("removed");
-    let promotion = Command::new(standby.binary())
-        .args(["-u", &standby.placements()[0]])
-        .args(["standby", "promote", "--yes", "--timeout", "2"])
-        .output();
-    assert!(!promotion.expect("it runs").status.success());
+    abandon_promotion(&standby);
     await_archive(&standby, |it| it["is_promoting"] == true);
     assert_eq!(standby.json("standby cancel")["may_have_fenced"], false);
 
@@ -68,6 +73,16 @@ async fn a_pending_promotion_is_shown_and_can_be_cancelled() {
     await_cut(&standby, &primary);
     primary.json("put k001 v");
     standby.assert_refused("get k001", "is a standby");
+}
+
+#[tokio::test]
+async fn a_promotion_that_has_raised_its_fence_cannot_be_cancelled() {
+    let (mut primary, standby) = primary_and_standby().await;
+    primary.kill_all().expect("killed");
+    abandon_promotion(&standby);
+    wait_until("the fence", || !files(&primary, "a/fences").is_empty());
+    assert!(!standby.ctl(&["standby", "cancel"]).status.success());
+    standby.poll_until(&["get", "k001"], |_| true);
 }
 
 #[tokio::test]

@@ -163,6 +163,12 @@ pub fn promote(
 pub fn cancel(record: &mut Record) -> Result<(), Error> {
     match &mut record.source {
         Some(source) if source.promotion() != Promotion::NotRequested => {
+            // Neither site would serve. Only a promotion that is stuck can still be given up.
+            if source.is_closing && record.error.is_empty() {
+                return refuse(
+                    "the promotion has begun to stop the old primary, and ends within seconds",
+                );
+            }
             if !planted(Mutant::CancelIgnored) {
                 source.set_promotion(Promotion::NotRequested);
             }
