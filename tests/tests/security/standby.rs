@@ -22,8 +22,13 @@ async fn a_promotion_applies_the_users_or_is_refused() {
     standby.await_cut(&primary).await;
     standby.done("user add stray write --prefix a/").await;
     primary.done("user remove other").await;
-    standby.await_cut(&primary).await;
-    standby.done("standby promote --yes").await;
+    primary.done("archive switch-over --yes").await;
+    let promoted = standby.ctl("standby promote --yes").await;
+    let changes = String::from_utf8_lossy(&promoted.stderr);
+    assert!(
+        promoted.status.success() && changes.contains("remove user stray"),
+        "{promoted:?}"
+    );
 
     for line in ["user list", "auth status"] {
         assert_eq!(standby.done(line).await, primary.done(line).await);

@@ -7,7 +7,7 @@ use tinykv_archive::{Archive, Moment, orders};
 use tinykv_backup::{Error, Location};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_console::output::{self, Output, format_size};
+use tinykv_console::output::{self, Output, format_count, format_size};
 use tinykv_placement::archive::ArchiveSummary;
 use tinykv_proto::archive::{Adoption, Inspect, Record, Source};
 
@@ -81,11 +81,18 @@ async fn show_readiness(site: &Site, global: &Global) -> Result<(), Failure> {
     };
     let mut lines = vec![describe_archive(&summary)];
     lines.push(format!("a promotion {}", obstacle.unwrap_or("would work")));
+    if !plan.changes.is_empty() {
+        lines.push(format!(
+            "it would make {} to users and settings, which `standby promote` lists without --yes",
+            format_count(plan.changes.len() as u64, "change")
+        ));
+    }
     lines.extend(plan.warnings.iter().cloned());
     if global.output() == Output::Json {
         let mut outcome = serde_json::json!(summary);
         outcome["can_promote"] =
             (record.error.is_empty() && plan.obstacle.is_empty() && record.cut.is_some()).into();
+        outcome["changes"] = plan.changes.into();
         outcome["warnings"] = plan.warnings.into();
         output::print_json(&outcome);
     } else {

@@ -1,17 +1,24 @@
 //! `standby promote` and `standby cancel`.
 
+use std::time::Duration;
+
 use serde_json::json;
-use tinykv_archive::orders;
+use tinykv_archive::{Archive, orders};
+use tinykv_backup::Location;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_placement::archive::began_wall_ms;
 use tinykv_proto::archive::{Origin, Promotion, Record, Role};
 use tinykv_records::UtcTime;
+use tokio::time::timeout;
 
 use super::super::archive::Options;
 use super::super::orders::Site;
 use super::adoption::Adoption;
+
+/// Maximum wait for the last batches before a promotion is planned.
+const REPLAY_WAIT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Promote {
@@ -30,6 +37,9 @@ pub(crate) struct Promote {
 
 impl Promote {
     pub(super) async fn run(self, site: &Site, global: &Global) -> Result<(), Failure> {
+        if !self.force {
+            let _the_promotion_reports_it = timeout(REPLAY_WAIT_MAX, await_replay(site)).await;
+        }
         let record = site.record().await?;
         let earlier = record.source.as_ref().and_then(|it| it.options.as_ref());
         let earlier = earlier.or(record.target.as_ref());
@@ -99,6 +109,18 @@ impl Promote {
         site.await_open_stores().await;
         Ok(record.origin)
     }
+}
+
+/// Waits until a standby has the archive's newest batch, whose users and settings the plan is to show.
+async fn await_replay(site: &Site) -> Result<(), Failure> {
+    let record = site.record().await?;
+    let Some(source) = record.source.filter(|it| it.until == 0) else {
+        return Ok(());
+    };
+    let archive = Archive::open(Location::open(&source.url)?).await?;
+    let newest = archive.batch_numbers(record.batch).await?.pop();
+    let is_done = |it: &Record| newest <= Some(it.batch) || !it.error.is_empty();
+    site.wait_until(None, &is_done).await.map(drop)
 }
 
 pub(super) async fn cancel(site: &Site, global: &Global) -> Result<(), Failure> {
