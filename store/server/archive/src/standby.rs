@@ -184,7 +184,8 @@ impl Standby<'_> {
                 || source.until != 0
                 || !archive.batch_numbers(record.batch).await?.is_empty()
             {
-                return archive.batch(next).await.map(|_| Progress::Advanced);
+                let found = archive.batch(next).await.map_err(suggest_reload);
+                return found.map(|_| Progress::Advanced);
             }
             self.check_last_batch(&archive).await?;
             self.check_fence().await?;
@@ -256,7 +257,7 @@ impl Standby<'_> {
     fn check_version(&self, needed: u32) -> Result<(), Error> {
         if self.coordinator.cluster_version() < needed {
             return Err(Error::Refused(format!(
-                "the archive needs cluster version {needed}: upgrade the standby"
+                "the archive needs cluster version {needed}: upgrade the standby, and run `config set cluster_version {needed}` there"
             )));
         }
         Ok(())
@@ -418,6 +419,16 @@ fn gap(reason: &str) -> Error {
     Error::Refused(format!(
         "the archive has a gap{reason}: `standby reload` loads its newest base"
     ))
+}
+
+/// Adds the remedy to the error for a missing batch.
+fn suggest_reload(error: Error) -> Error {
+    match error {
+        Error::Refused(text) => Error::Refused(format!(
+            "{text}; if it is older than the history, or does not return, run `standby reload`"
+        )),
+        other => other,
+    }
 }
 
 fn numbered(batch: u64, segments: Vec<Segment>) -> impl Iterator<Item = Segment> {
