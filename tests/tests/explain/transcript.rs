@@ -240,7 +240,7 @@ fn fields(json: &Value) -> String {
 fn general(text: &str) -> String {
     let is_number = |word: &str| {
         word.contains(|it: char| it.is_ascii_digit())
-            || ["B", "KiB", "MiB"].contains(&word.trim_matches([')', ',', ':']))
+            || ["B", "KiB", "MiB"].contains(&word.trim_matches([')', ',', ':', ';']))
     };
     let mut words: Vec<&str> = text
         .split_whitespace()
