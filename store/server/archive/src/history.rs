@@ -30,8 +30,10 @@ impl Witnessed {
 
     /// Adds a cut, and forgets those before the one that a batch names.
     pub fn note(&mut self, timestamp: u64, named: u64) {
-        let known = self.0.iter().position(|it| *it == named);
-        self.0.drain(..known.unwrap_or(0));
+        // A delayed request may add a cut out of order.
+        if self.0.contains(&named) {
+            self.0.retain(|it| *it >= named);
+        }
         if !self.0.contains(&timestamp) {
             self.0.push(timestamp);
         }
@@ -62,13 +64,21 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Each step is an attempt at a batch, which fails unless its flag is set.
+        /// Each step is an attempt at a batch, which fails unless its flag is set. Copies of earlier
+        /// requests may follow it.
         #[test]
-        fn only_a_copy_from_before_the_named_cut_lacks_it(steps in vec(prop::bool::weighted(0.1), 1..80)) {
+        fn only_a_copy_from_before_the_named_cut_lacks_it(
+            steps in vec((prop::bool::weighted(0.3), vec(any::<prop::sample::Index>(), 0..3)), 1..80),
+        ) {
             let (mut disk, mut named, mut copies) = (Witnessed::default(), vec![0], Vec::new());
-            for (timestamp, is_written) in (1..).zip(steps) {
+            let mut requests = Vec::new();
+            for (timestamp, (is_written, delayed)) in (1..).zip(steps) {
                 copies.push((timestamp, disk.clone()));
+                requests.push((timestamp, named[named.len() - 1]));
                 disk.note(timestamp, named[named.len() - 1]);
+                for &(timestamp, named) in delayed.iter().map(|it| it.get(&requests)) {
+                    disk.note(timestamp, named);
+                }
                 named.extend(is_written.then_some(timestamp));
                 prop_assert!(named.iter().all(|it| !disk.lacks(*it)));
                 let newest = named[named.len() - 1];
