@@ -25,7 +25,9 @@ impl Tmpfs {
 
     /// Resizes the file system so that this many bytes are free.
     pub fn leave_free(&self, bytes: u64) {
-        assert!(self.mount(&format!("remount,size={}", self.used_bytes() + bytes)));
+        // The kernel refuses the size if a process has written more than `bytes` since it was computed.
+        let resize = |_| self.mount(&format!("remount,size={}", self.used_bytes() + bytes));
+        assert!((0..1_000).any(resize), "the file system cannot be resized");
     }
 
     /// Mounts or remounts the file system. Returns false on failure, for example without root.
