@@ -34,8 +34,8 @@ impl fmt::Display for KeyIds {
     }
 }
 
-/// Warns a caller who has a key if a location is not encrypted. Whoever can write to an encrypted one could
-/// have replaced all of it.
+/// Prints a warning if this process has a key but the location is not encrypted. A user with write access
+/// could have replaced an encrypted location with a plain one.
 pub(super) async fn warn_if_plain(place: &Location) -> Result<(), Error> {
     if !place.keys().is_empty() && !place.is_encrypted().await? {
         output::print_note(&format!(

@@ -37,7 +37,8 @@ pub(super) async fn check(
     let wanted = base.segments.iter().filter(is_wanted);
     let base_bytes: u64 = wanted.map(|it| u64::from(it.len)).sum();
 
-    // Only all batches could say which changes have the prefix. Its share of the base stands in for that.
+    // The exact size of the prefix's changes requires reading every batch. Estimate it from the prefix's
+    // share of the base.
     let share = match prefix {
         [] => 1.0,
         _ => base_bytes as f64 / point.base.bytes.max(1) as f64,
