@@ -28,12 +28,12 @@ mod timeouts;
 mod tls;
 mod traffic;
 
-pub use certificate::{Certificate, PROCESS_UNIT, hosts};
+pub use certificate::{Certificate, PROCESS_UNIT};
 pub use channel::Channel;
 pub use credentials::Credentials;
 pub use dial::limit_unsent;
 pub use error::TlsError;
-pub use material::read_private;
+pub use material::{hosts, read_private};
 pub use recipient::Recipient;
 pub use relay::{RELAY_MARK, RelayGroup, serve_relay};
 pub use timeouts::Timeouts;

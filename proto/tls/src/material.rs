@@ -142,6 +142,12 @@ impl Files<PathBuf> {
     }
 }
 
+/// Returns the DNS names and IP addresses of the first certificate in a PEM file, or `None` if it has no
+/// certificate.
+pub fn hosts(pem: &[u8]) -> Option<Vec<String>> {
+    crate::certificate::hosts(&CertificateDer::from_pem_slice(pem).ok()?)
+}
+
 /// Reads a file with a key or a secret.
 ///
 /// # Errors
