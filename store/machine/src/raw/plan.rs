@@ -174,8 +174,9 @@ pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Reques
 
 /// Builds an operation from a step list on user keys.
 pub fn steps(space: Space, list: StepList) -> Result<Operation, RequestError> {
-    if list.steps.len() + list.expected.len() > limits::STEPS_MAX {
-        return Err(RequestError::TooManySteps(list.steps.len()));
+    let count = list.steps.len() + list.expected.len();
+    if count > limits::STEPS_MAX {
+        return Err(RequestError::TooManySteps(count));
     }
     list.keys().try_for_each(|key| space.check_key(key))?;
     for step in &list.steps {
