@@ -11,6 +11,7 @@ use tinykv_mutants::{Mutant, planted};
 use super::LockError;
 use super::record::Record;
 use crate::raw::read_step;
+use crate::retry::Access;
 use crate::{Error, RawClient};
 
 /// The longest interval between two reads of a waiter. A watch would start a journal, which doubles the
@@ -37,7 +38,11 @@ impl LockKey {
         tinykv_keys::check_key(&self.name).map_err(Error::from)?;
         let [read] = self
             .client
-            .execute_all([read_step(self.name.clone())], self.client.deadline())
+            .execute_all(
+                [read_step(self.name.clone())],
+                Access::Read,
+                self.client.deadline(),
+            )
             .await?;
         self.entry(read)
     }
@@ -55,7 +60,10 @@ impl LockKey {
             self.step(when, Change::Put { payload, expiry }),
             read_step(self.name.clone()),
         ];
-        let [put, read] = self.client.execute_all(steps, deadline).await?;
+        let [put, read] = self
+            .client
+            .execute_all(steps, Access::Write, deadline)
+            .await?;
         Ok((put.done, self.entry(read)?))
     }
 
@@ -68,7 +76,11 @@ impl LockKey {
         };
         let (driver, step) = (&self.client.driver, self.step(when, Change::Remove));
         loop {
-            match self.client.execute_all([step.clone()], deadline).await {
+            match self
+                .client
+                .execute_all([step.clone()], Access::Write, deadline)
+                .await
+            {
                 Err(error)
                     if error.is_undetermined() && driver.now() + POLL_INTERVAL < deadline => {}
                 result => return result.map(drop),

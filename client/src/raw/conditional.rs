@@ -12,8 +12,10 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::store::RawMutation;
 
 use super::expiry::ttl_ms;
-use super::{Options, RawClient, Scope, StepsError, Swap, WriteBatch};
+use super::steps::{Expiries, unreadable_outcome};
+use super::{EncodedSteps, RawClient, StepsError, Swap, WriteBatch};
 use crate::error::{Error, Reason};
+use crate::retry::Access;
 
 /// The values that keys must have for [`RawClient::write_if`]. Their expiries do not matter.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +84,9 @@ impl RawClient {
             change: Change::Put { payload, expiry },
             ..read_step(key)
         };
-        let [outcome] = self.execute_all([step], self.deadline()).await?;
+        let [outcome] = self
+            .execute_all([step], Access::Write, self.deadline())
+            .await?;
         Ok(Swap {
             swapped: outcome.done,
             previous: outcome.previous.map(|it| it.payload),
@@ -114,8 +118,16 @@ impl RawClient {
             .map(write_step)
             .collect();
         let mut list = StepList { expected, steps };
-        // A store compares the expiries too, so a mismatch is final only once a read has confirmed it.
-        while self.execute(list.clone(), deadline).await?.is_none() {
+        if list.keys().next().is_none() {
+            return Ok(true);
+        }
+        // Below cluster version 9 a store compares the expiries too, so a mismatch is final only once a read
+        // has confirmed it.
+        while self
+            .execute(EncodedSteps::of(list.clone()), deadline)
+            .await?
+            .is_none()
+        {
             let reads = StepList {
                 expected: Vec::new(),
                 steps: list
@@ -124,7 +136,10 @@ impl RawClient {
                     .map(|it| read_step(it.key.clone()))
                     .collect(),
             };
-            let current = self.execute(reads, deadline).await?.unwrap_or_default();
+            let current = self
+                .execute(EncodedSteps::of(reads), deadline)
+                .await?
+                .unwrap_or_default();
             for (expected, current) in list.expected.iter_mut().zip(current) {
                 if payload(&expected.value) != payload(&current.previous)
                     && !planted(Mutant::FenceRetriedBlindly)
@@ -137,32 +152,38 @@ impl RawClient {
         Ok(true)
     }
 
-    /// Executes steps atomically, and returns the outcome of each.
+    /// Executes steps atomically, and returns the outcome of each. `access` says whether they may be resent.
     pub(crate) async fn execute_all<const N: usize>(
         &self,
         steps: [Step; N],
+        access: Access,
         deadline: Duration,
     ) -> Result<[StepOutcome; N], Error> {
         let list = StepList {
             expected: Vec::new(),
             steps: steps.into(),
         };
-        let outcomes = self.execute(list, deadline).await?.unwrap_or_default();
+        let steps = EncodedSteps {
+            access,
+            ..EncodedSteps::of(list)
+        };
+        let outcomes = self.execute(steps, deadline).await?.unwrap_or_default();
         outcomes
             .try_into()
-            .map_err(|_| super::steps::unreadable_outcome(&"a step is missing"))
+            .map_err(|_| unreadable_outcome(&"a step is missing"))
     }
 
     /// Executes steps of the kinds that cannot fail. Returns `None` if a key was not as expected.
     async fn execute(
         &self,
-        list: StepList,
+        steps: EncodedSteps,
         deadline: Duration,
     ) -> Result<Option<Vec<StepOutcome>>, Error> {
-        let client = self.with_options(Options {
-            deadline: deadline.saturating_sub(self.driver.now()),
+        let sent = Box::pin(self.transact_anywhere_until(steps, Expiries::Ignored, deadline)).await;
+        let outcome = sent.and_then(|encoded| {
+            StepsOutcome::decode(&encoded).map_err(|error| unreadable_outcome(&error).into())
         });
-        let message = match Box::pin(client.steps(list, Scope::AnyRegions)).await {
+        let message = match outcome {
             Ok(StepsOutcome::Done(outcomes)) => {
                 return Ok(Some(outcomes.into_iter().flatten().collect()));
             }

@@ -40,6 +40,20 @@ pub struct EncodedSteps {
 }
 
 impl EncodedSteps {
+    /// Encodes steps whose keys have no keyspace.
+    pub(crate) fn of(list: StepList) -> EncodedSteps {
+        EncodedSteps {
+            keys: list.keys().cloned().collect(),
+            has_keyspaces: false,
+            access: if list.only_reads() {
+                Access::Read
+            } else {
+                Access::Write
+            },
+            command: list.encode(),
+        }
+    }
+
     /// Returns the routing key of a key.
     fn routing_key(&self, key: &Bytes) -> Bytes {
         if self.has_keyspaces {
@@ -62,6 +76,14 @@ pub enum Scope {
     Keyspace,
 }
 
+/// Whether an expected value must also have its expected expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiries {
+    Compared,
+    /// Stores compare them nevertheless below cluster version 9.
+    Ignored,
+}
+
 impl RawClient {
     /// Executes steps atomically. Every kind of step can be sent this way, so a new atomic command
     /// needs no RPC of its own.
@@ -69,20 +91,12 @@ impl RawClient {
     /// This is public only for TinyKV's own programs, because its types change with the log's format.
     #[doc(hidden)]
     pub async fn steps(&self, list: StepList, scope: Scope) -> Result<StepsOutcome, StepsError> {
-        let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
-        if keys.is_empty() {
+        if list.keys().next().is_none() {
             return Ok(StepsOutcome::Done(Vec::new()));
         }
-        let access = if list.only_reads() {
-            Access::Read
-        } else {
-            Access::Write
-        };
         let encoded = EncodedSteps {
-            keys,
             has_keyspaces: scope == Scope::Keyspace,
-            access,
-            command: list.encode(),
+            ..EncodedSteps::of(list)
         };
         let outcome = match scope {
             Scope::AnyRegions => Box::pin(self.transact_anywhere(encoded)).await?,
@@ -95,17 +109,27 @@ impl RawClient {
     /// version is 4 or higher.
     #[doc(hidden)]
     pub async fn transact_anywhere(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
+        self.transact_anywhere_until(steps, Expiries::Compared, self.deadline())
+            .await
+    }
+
+    pub(super) async fn transact_anywhere_until(
+        &self,
+        steps: EncodedSteps,
+        expiries: Expiries,
+        deadline: Duration,
+    ) -> Result<Bytes, StepsError> {
         let ends = steps.keys.first().zip(steps.keys.last());
         let Some((first, last)) =
             ends.filter(|(first, last)| first != last && !steps.has_keyspaces)
         else {
-            return self.transact(steps).await;
+            return self.transact_until(steps, expiries, deadline).await;
         };
-        let (point, deadline) = (Point::At(first.clone()), self.deadline());
+        let point = Point::At(first.clone());
         let route = self.driver.locate(point.clone(), deadline).await?;
         // Try the single-region call first: older stores support no other.
         if route.bounds().contains(last) {
-            match self.transact_until(steps.clone(), deadline).await {
+            match self.transact_until(steps.clone(), expiries, deadline).await {
                 Err(StepsError::Apart(_)) => {}
                 ended => return ended,
             }
@@ -113,6 +137,7 @@ impl RawClient {
         let request = |_: &Target| {
             Ok(RawWriteRequest {
                 command: steps.command.clone(),
+                ignores_expiries: expiries == Expiries::Ignored,
                 ..Default::default()
             })
         };
@@ -131,12 +156,14 @@ impl RawClient {
     /// encoded outcome.
     #[doc(hidden)]
     pub async fn transact(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
-        self.transact_until(steps, self.deadline()).await
+        self.transact_until(steps, Expiries::Compared, self.deadline())
+            .await
     }
 
     async fn transact_until(
         &self,
         steps: EncodedSteps,
+        expiries: Expiries,
         deadline: Duration,
     ) -> Result<Bytes, StepsError> {
         let Some(first) = steps.keys.first() else {
@@ -153,6 +180,7 @@ impl RawClient {
                     None => Ok(RawTransactRequest {
                         command: steps.command.clone(),
                         has_keyspaces: steps.has_keyspaces,
+                        ignores_expiries: expiries == Expiries::Ignored,
                         ..Default::default()
                     }),
                     Some(other) => {

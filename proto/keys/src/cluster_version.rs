@@ -109,3 +109,6 @@ pub const ARCHIVES_FROM: u32 = 8;
 /// An archive's fence and witnesses, the primary's users and settings on a standby, and the setting
 /// `backup_cpu_percent`.
 pub const FENCES_FROM: u32 = 9;
+
+/// Steps that expect a value, whatever its expiry.
+pub const ANY_EXPIRY_FROM: u32 = 9;

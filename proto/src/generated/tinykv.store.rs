@@ -47,6 +47,9 @@ pub struct RawWriteRequest {
     /// Steps to execute instead of `mutations`, encoded as for `RawTransact`.
     #[prost(bytes = "bytes", tag = "3")]
     pub command: ::prost::bytes::Bytes,
+    /// As in `RawTransactRequest`.
+    #[prost(bool, tag = "4")]
+    pub ignores_expiries: bool,
 }
 /// The outcome of a RawWrite.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -97,6 +100,9 @@ pub struct RawTransactRequest {
     /// The keys include their keyspace prefixes.
     #[prost(bool, tag = "3")]
     pub has_keyspaces: bool,
+    /// Expected values match whatever their expiries. This has no effect below cluster version 9.
+    #[prost(bool, tag = "4")]
+    pub ignores_expiries: bool,
 }
 /// The result of the steps.
 #[derive(Clone, PartialEq, ::prost::Message)]

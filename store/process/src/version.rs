@@ -18,7 +18,7 @@
 //! | 6 | 9625d27 | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
 //! | 7 | 0.1.3 | a store that returns at another store's address; the bandwidth of moves; paged strings |
 //! | 8 | 0.1.4 | placement's record of its leaderships; the drain of a replaced store; the raised epoch of a recovered region |
-//! | 9 | 0.1.5 | an archive's fence and witnesses; the primary's users and settings on a standby; the share of backups |
+//! | 9 | 0.1.5 | an archive's fence and witnesses; the primary's users and settings on a standby; the share of backups; expected values with any expiry |
 //!
 //! # Raising the version
 //!

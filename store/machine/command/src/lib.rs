@@ -149,7 +149,8 @@ impl Operation {
             | Operation::Shorthand(_) => 1,
             Operation::Steps(list) => {
                 let versions = list.steps.iter().map(|step| step.change.version_min());
-                versions.fold(STEPS_FROM, u32::max)
+                let expected = list.expected.iter().map(steps::Expected::version_min);
+                versions.chain(expected).fold(STEPS_FROM, u32::max)
             }
             Operation::Percolator(command) => match command {
                 Percolator::Prewrite(..)

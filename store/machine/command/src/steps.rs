@@ -8,11 +8,14 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::STEPS_FROM;
+use tinykv_keys::cluster_version::{ANY_EXPIRY_FROM, STEPS_FROM};
 
 use crate::Operation;
 use crate::locking::Claim;
 use crate::value::{PlacementTime, StoredValue};
+
+/// The expiry of an [`Expected`] value that matches every expiry, and none. No live value has it.
+const ANY_EXPIRY: Option<PlacementTime> = Some(PlacementTime(0));
 
 /// A list of steps and their preconditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -180,6 +183,34 @@ pub enum StepsOutcome {
     Unexpected,
     /// The values read or written exceed the size limit. No step took effect.
     TooLong,
+}
+
+impl Expected {
+    /// Lets the key match whatever its expiry.
+    pub fn ignore_expiry(&mut self) {
+        if let Some(value) = &mut self.value {
+            value.expires_at = ANY_EXPIRY;
+        }
+    }
+
+    /// Returns whether the key is as expected, given its live value.
+    pub fn is_met_by(&self, found: Option<&StoredValue>) -> bool {
+        match (&self.value, found) {
+            (Some(value), Some(found)) if value.expires_at == ANY_EXPIRY => {
+                value.payload == found.payload
+                    && (value.collection, value.paged) == (found.collection, found.paged)
+            }
+            (value, found) => value.as_ref() == found,
+        }
+    }
+
+    /// Returns the lowest cluster version in which all stores evaluate the expectation alike.
+    pub(crate) fn version_min(&self) -> u32 {
+        match &self.value {
+            Some(value) if value.expires_at == ANY_EXPIRY => ANY_EXPIRY_FROM,
+            _ => STEPS_FROM,
+        }
+    }
 }
 
 impl StepList {

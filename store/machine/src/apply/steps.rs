@@ -91,7 +91,7 @@ pub fn execute_steps(
     time: PlacementTime,
 ) -> (StepsOutcome, BTreeMap<Bytes, Option<Bytes>>) {
     let mut expected = list.expected.iter();
-    if !expected.all(|it| values.get(&it.key) == it.value.as_ref()) {
+    if !expected.all(|it| it.is_met_by(values.get(&it.key))) {
         return (StepsOutcome::Unexpected, BTreeMap::new());
     }
     let mut picture = WorkingSet {

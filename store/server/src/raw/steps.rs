@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::Reply;
-use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
+use tinykv_command::steps::{Expected, StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_keys::cluster_version::ANY_EXPIRY_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::Values;
@@ -30,9 +31,11 @@ impl Call for pb::RawTransactRequest {
             context.set_api_version(ApiVersion::V2);
         }
         let to = Destination::new(Some(&context), "", deadline)?;
-        let outcome = calls
-            .transact(&to, request::decode_steps(&self.command)?)
-            .await?;
+        let mut list = request::decode_steps(&self.command)?;
+        if self.ignores_expiries {
+            calls.maybe_ignore_expiries(&mut list);
+        }
+        let outcome = calls.transact(&to, list).await?;
         Ok(pb::RawTransactResponse {
             outcome: outcome.encode(),
             ..pb::RawTransactResponse::default()
@@ -41,6 +44,14 @@ impl Call for pb::RawTransactRequest {
 }
 
 impl RawService {
+    /// Lets the expected values match whatever their expiries, if all replicas can evaluate that. Otherwise
+    /// the client reads the expiries after a mismatch, and tries again.
+    pub(super) fn maybe_ignore_expiries(&self, list: &mut StepList) {
+        if self.shared.cluster.require(ANY_EXPIRY_FROM).is_ok() {
+            list.expected.iter_mut().for_each(Expected::ignore_expiry);
+        }
+    }
+
     pub(crate) async fn transact(
         &self,
         to: &Destination,

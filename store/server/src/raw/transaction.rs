@@ -48,10 +48,11 @@ impl Call for pb::RawWriteRequest {
                 .await?;
             return Ok(response);
         }
-        match calls
-            .transact_across_regions(&to, request::decode_steps(&self.command)?)
-            .await
-        {
+        let mut list = request::decode_steps(&self.command)?;
+        if self.ignores_expiries {
+            calls.maybe_ignore_expiries(&mut list);
+        }
+        match calls.transact_across_regions(&to, list).await {
             Err(ServeError::Refused(RequestError::ClusterVersion {
                 needed: PERCOLATOR_FROM,
                 ..

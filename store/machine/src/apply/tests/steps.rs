@@ -127,6 +127,37 @@ fn no_step_runs_if_an_expected_value_differs() {
 }
 
 #[test]
+fn an_expected_value_can_ignore_the_expiry_from_version_9() {
+    let mut single = Single::open();
+    let values = vec![
+        put(b"expiring", "v", NextExpiry::After(5)),
+        put(b"lasting", "v", NextExpiry::Never),
+    ];
+    single.transact(10, Vec::new(), values);
+    for (now, key, payload, is_met) in [
+        (11, &b"expiring"[..], "v", true),
+        (11, b"lasting", "v", true),
+        (11, b"expiring", "w", false),
+        (11, b"missing", "v", false),
+        (15, b"expiring", "v", false),
+    ] {
+        let value = StoredValue::decode(&StoredValue::encode_plain(payload.as_bytes()));
+        let mut expected = Expected {
+            key: plain(key),
+            value: value.ok(),
+        };
+        expected.ignore_expiry();
+        let list = StepList {
+            expected: vec![expected.clone()],
+            steps: Vec::new(),
+        };
+        assert_eq!(tinykv_command::Operation::Steps(list).version_min(), 9);
+        let outcome = single.transact(now, vec![expected], vec![step(b"l", Change::Remove)]);
+        assert_eq!(outcome != StepsOutcome::Unexpected, is_met, "{key:?}");
+    }
+}
+
+#[test]
 fn an_expiry_is_set_only_if_its_condition_holds() {
     let (less, greater) = (Some(Ordering::Less), Some(Ordering::Greater));
     // The present expiry, the step, whether it is made, and the expiry after it.
