@@ -507,8 +507,8 @@ where
     }
 }
 
-/// Like [`repeat`], for attempts that share a deadline. Members delay their answers while they have no
-/// leader, so the last attempt then times out, and the error before it is returned.
+/// Like [`repeat`], for attempts that share a deadline. Returns the [more informative](CallError::or_lasting)
+/// of the last two errors.
 pub(crate) async fn repeat_with_lasting_error<T, F>(
     interval: Duration,
     call: impl Fn() -> F,
@@ -526,8 +526,5 @@ where
         retries
     })
     .await;
-    ended.map_err(|last| match previous {
-        Some(lasting @ CallError::NoLeader { .. }) if last.is_about_member() => lasting,
-        _ => last,
-    })
+    ended.map_err(|last| last.or_lasting(previous))
 }

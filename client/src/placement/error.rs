@@ -2,6 +2,7 @@
 
 use tinykv_proto::pdpb;
 
+use crate::error::{Error, Reason};
 use crate::retry::LookupFailure;
 
 /// The error of a call to the placement driver.
@@ -71,12 +72,35 @@ impl CallError {
         )
     }
 
+    /// Returns this error, or the previous one if that says more. Members delay their answers while they have
+    /// no leader, so a later attempt may merely time out.
+    pub(crate) fn or_lasting(self, previous: Option<CallError>) -> CallError {
+        match previous {
+            Some(lasting @ CallError::NoLeader { .. }) if self.is_about_member() => lasting,
+            _ => self,
+        }
+    }
+
     /// Returns whether the call may succeed at another member.
     pub(super) fn is_about_member(&self) -> bool {
         matches!(
             self,
             CallError::Unreachable { .. } | CallError::NoLeader { .. } | CallError::NoAnswer { .. }
         )
+    }
+}
+
+impl Error {
+    /// Creates the error of a call whose request to placement has failed.
+    pub(crate) fn from_placement(error: CallError) -> Error {
+        Error::unsent(match error {
+            CallError::Unauthenticated { message }
+            | CallError::Refused {
+                kind: pdpb::ErrorType::Unknown | pdpb::ErrorType::InvalidValue,
+                message,
+            } => Reason::Refused { message },
+            error => LookupFailure::from(error).into(),
+        })
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::KeyView;
-use tinykv_proto::pdpb::{ErrorType, GetRegionRequest, RequestHeader};
+use tinykv_proto::pdpb::{GetRegionRequest, RequestHeader};
 use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW, kvrpcpb};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
@@ -42,10 +42,10 @@ use crate::simulation::Host;
 use crate::wire;
 
 /// Time to wait for placement before using the fallback. Longer than a placement failover.
-const FALLBACK_DELAY: Duration = Duration::from_secs(2);
+pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 
 /// The wait between the attempts of a request to placement.
-const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A look-up at placement. Look-ups are rare and their futures large, so they are boxed.
 type Lookup<'a, T> = BoxFuture<'a, Result<T, LookupFailure>>;
@@ -380,20 +380,14 @@ impl Driver {
         };
         let answered =
             placement::repeat_with_lasting_error(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
-                error.is_temporary()
-                    && self.permanent_failure().is_none()
-                    && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
+                self.may_retry_placement(error) && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
             });
-        answered.await.map_err(|error| {
-            Error::unsent(match error {
-                CallError::Unauthenticated { message }
-                | CallError::Refused {
-                    kind: ErrorType::Unknown | ErrorType::InvalidValue,
-                    message,
-                } => Reason::Refused { message },
-                error => LookupFailure::from(error).into(),
-            })
-        })
+        answered.await.map_err(Error::from_placement)
+    }
+
+    /// Returns whether a request to placement may succeed after this error.
+    pub(super) fn may_retry_placement(&self, error: &CallError) -> bool {
+        error.is_temporary() && self.permanent_failure().is_none()
     }
 
     /// Returns whether the target's keys have a leader on another store by now, and caches its route.

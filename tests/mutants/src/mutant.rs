@@ -391,6 +391,8 @@ pub enum Mutant {
     /// A serializable commit does not repeat its reads after a new timestamp. Readers can also push
     /// its commit, without which it would need no second timestamp.
     ValidationNotRepeated,
+    /// A caller's future requests the timestamps of all callers, instead of a task of the client.
+    TimestampsServedByCaller,
     /// A region enters a series again, or an earlier one, on a late copy of the command.
     LateStartAccepted,
     /// Regions merge whatever their modes, and keep the higher series.
@@ -655,6 +657,7 @@ impl Mutant {
         Mutant::ValidationSkipsRanges,
         Mutant::ValidationIgnoresLocks,
         Mutant::ValidationNotRepeated,
+        Mutant::TimestampsServedByCaller,
         Mutant::LateStartAccepted,
         Mutant::MergeIgnoresSeries,
         Mutant::PagesNotRecorded,
