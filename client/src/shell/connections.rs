@@ -91,6 +91,12 @@ impl Connections {
             .cloned()
     }
 
+    /// Returns whether new calls still use a connection.
+    pub(super) fn is_open(&self, connection: &Arc<Connection>) -> bool {
+        self.get_open(&connection.address)
+            .is_some_and(|it| Arc::ptr_eq(&it, connection))
+    }
+
     /// Returns the connection that is open or being opened, or else starts a new attempt.
     fn entry(&self, address: &str) -> ConnectFuture {
         let mut pool = self.pool.lock();

@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_tls::Recipient;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
 use super::Driver;
 use super::batch_stream::StreamError;
 use super::connections::{Connection, Connections, has_cause, is_unsent, root_cause};
 use super::messages::{Messages, Transport};
-use super::upload_window::SMALL_BYTES_MAX;
+use super::upload_window::{SMALL_BYTES_MAX, Turn};
 use crate::retry::{Access, Call, Failure, Misrouted, Target};
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
@@ -42,20 +42,10 @@ pub(super) async fn exchange(
         };
     }
     let pool = messages.pool();
-    let connections = pool.as_deref().unwrap_or(connections);
-    let bytes = messages.upload_bytes();
-    let (connection, _room) = match connections.get_open(&target.address) {
-        Some(connection) if bytes <= SMALL_BYTES_MAX => (connection, None),
-        _ => {
-            Box::pin(connect_with_room(
-                driver,
-                connections,
-                target,
-                bytes,
-                deadline,
-            ))
-            .await?
-        }
+    let connections = pool.as_ref().unwrap_or(connections);
+    let connection = match connections.get_open(&target.address) {
+        Some(connection) => connection,
+        None => Box::pin(connect(driver, connections, target, deadline)).await?,
     };
     let give_up = pin!(async {
         match call.access() {
@@ -93,8 +83,24 @@ pub(super) async fn exchange(
         let answer = on_stream_result(connections, &connection, called, began)?;
         return command.on_response(answer).inspect_err(on_refusal);
     }
-    let via = Transport::Channel(connection.store_channel(cluster).clone());
+    let bytes = messages.upload_bytes();
+    let (turn, admitted) = (bytes > SMALL_BYTES_MAX)
+        .then(|| {
+            queue_upload(
+                connections,
+                &connection,
+                bytes,
+                deadline.saturating_sub(clock.now()),
+            )
+        })
+        .unzip();
+    let via = Transport::Channel(connection.store_channel(cluster).clone(), turn);
     let sent = messages.send(via, latest.saturating_sub(clock.now()));
+    if let Some(admitted) = admitted
+        && let Ok(Err(unsent)) = admitted.await
+    {
+        return Err(unsent);
+    }
     let outcome = tokio::select! {
         biased;
         answer = sent => Ok(answer),
@@ -119,27 +125,29 @@ pub(super) async fn exchange(
     }
 }
 
-/// Like [`connect`], and reserves room in the upload window for a large request.
-async fn connect_with_room(
-    driver: &Driver,
-    connections: &Connections,
-    target: &Target,
+/// Returns the wait of a large request for room in the upload window, and a receiver of its result.
+fn queue_upload(
+    connections: &Arc<Connections>,
+    connection: &Arc<Connection>,
     bytes: usize,
-    deadline: Duration,
-) -> Result<(Arc<Connection>, Option<OwnedSemaphorePermit>), Failure> {
-    let connection = connect(driver, connections, target, deadline).await?;
-    if bytes <= SMALL_BYTES_MAX {
-        return Ok((connection, None));
-    }
-    let room = connection
-        .uploads()
-        .reserve(bytes, deadline.saturating_sub(driver.now()))
-        .await?;
-    // The connection may have failed meanwhile.
-    Ok((
-        connect(driver, connections, target, deadline).await?,
-        Some(room),
-    ))
+    time_left: Duration,
+) -> (Turn, oneshot::Receiver<Result<(), Failure>>) {
+    let (connections, connection) = (Arc::clone(connections), Arc::clone(connection));
+    let (report, admitted) = oneshot::channel();
+    let turn = async move {
+        let mut room = connection.uploads().reserve(bytes, time_left).await;
+        if room.is_ok() && !connections.is_open(&connection) {
+            room = Err(Failure::Busy {
+                reason: "the connection failed while the request waited for room".to_owned(),
+                wait: Duration::ZERO,
+            });
+        }
+        report
+            .send(room.as_ref().map(drop).map_err(Failure::clone))
+            .ok()?;
+        room.ok()
+    };
+    (Box::pin(turn), admitted)
 }
 
 /// Returns the connection to a target, and opens it if necessary.

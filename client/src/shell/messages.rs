@@ -12,11 +12,14 @@ use futures::future::BoxFuture;
 use prost::Message;
 use tinykv_proto::{batch, kvrpcpb};
 use tinykv_tls::Channel;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::batch_stream::{OpenStream, REQUEST_BYTES_MAX};
 use super::connections::Connections;
 use super::rpc::{MakeRequest, Rpc};
+use super::task::spawn_part;
+use super::upload_window::Turn;
 use crate::ReadFrom;
 use crate::error::Error;
 use crate::retry::{Failure, Target};
@@ -26,8 +29,8 @@ use crate::wire::check_response;
 
 /// The transport of a unary call.
 pub(super) enum Transport<'a> {
-    /// A connection to a store.
-    Channel(Channel),
+    /// A connection to a store, and the wait of a large request for room on it.
+    Channel(Channel, Option<Turn>),
     /// The store of this process.
     InProcess(&'a InProcess),
 }
@@ -213,22 +216,38 @@ impl<R: Rpc> Command for MessagesOf<'_, R> {
     }
 }
 
-/// Sends a request as a unary call.
+/// Sends a request as a unary call. On a connection, a task starts that at once: an unread response would
+/// otherwise occupy the flow-control window of all calls.
 pub(super) fn send_unary<R: Rpc>(
     request: R,
     via: Transport<'_>,
     timeout: Duration,
 ) -> BoxFuture<'_, Result<Response<R::Response>, Status>> {
     let mut request = Request::new(request);
-    // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
-    if !matches!(via, Transport::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
-        request.set_timeout(timeout);
-    }
     match via {
-        Transport::Channel(channel) => R::unary(channel, request).boxed(),
+        Transport::Channel(channel, turn) => {
+            let deadline = Instant::now() + timeout;
+            let task = spawn_part(Box::pin(async move {
+                let _room = match turn {
+                    Some(turn) => Some(turn.await.ok_or_else(|| Status::cancelled("unsent"))?),
+                    None => None,
+                };
+                request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+                R::unary(channel, request).await
+            }));
+            let stopped = |_| Err(Status::cancelled("the runtime has stopped"));
+            task.map(move |it| it.unwrap_or_else(stopped)).boxed()
+        }
         Transport::InProcess(InProcess::Service(store)) => {
+            request.set_timeout(timeout);
             R::within(store.clone(), request).boxed()
         }
-        Transport::InProcess(InProcess::Direct(store)) => R::direct(store, request),
+        Transport::InProcess(InProcess::Direct(store)) => {
+            // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
+            if timeout.as_millis() == 0 {
+                request.set_timeout(timeout);
+            }
+            R::direct(store, request)
+        }
     }
 }

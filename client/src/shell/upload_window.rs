@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -16,6 +17,9 @@ pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 
 /// The size of the window, which is twice a store's largest flow-control window.
 const WINDOW_BYTES: usize = 32 << 20;
+
+/// A request's wait for room. The task that sends the request polls it, and sends nothing after `None`.
+pub(super) type Turn = BoxFuture<'static, Option<OwnedSemaphorePermit>>;
 
 /// The free bytes of a connection's window.
 #[derive(Debug)]
