@@ -221,6 +221,15 @@ impl Error {
         Error::unsent(Reason::BadRequest { what })
     }
 
+    /// Creates the error for a write whose connection has ended, with an empty attempt log.
+    pub(crate) fn undetermined(cause: &str) -> Error {
+        let cause = cause.to_owned();
+        Error::Undetermined {
+            doubt: Doubt::ConnectionLost { cause },
+            story: Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO)),
+        }
+    }
+
     /// Creates a definite failure with an empty attempt log.
     pub(crate) fn unsent(reason: Reason) -> Error {
         let story = Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO));

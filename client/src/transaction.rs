@@ -5,7 +5,7 @@
 //! steps of a commit, and [`lock_status`] decides how to handle another transaction's lock. The other
 //! modules send the resulting requests, with the same calls, routes and retries as raw keys.
 //!
-//! * [`cluster`]: the state shared by all transactions of a client.
+//! * [`cluster`], [`background`]: the state and the tasks shared by all transactions of a client.
 //! * [`lock_resolver`]: resolves or waits for other transactions' locks.
 //! * [`committer`]: executes a commit.
 //! * [`reads`], [`validation`]: record and repeat the reads of a serializable transaction.
@@ -20,6 +20,7 @@ pub(crate) mod lock_status;
 mod reads;
 pub(crate) mod writes;
 
+mod background;
 mod cluster;
 mod committer;
 mod convert;

@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use parking_lot::Mutex;
 use tinykv_keys::{KeyView, KeyspaceMode, keyspace_prefix};
 use tinykv_proto::feed::Family;
 use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
 use tinykv_proto::kvrpcpb;
-use tokio::runtime::Handle;
-use tokio::task::JoinSet;
 
+use super::background::Background;
 use super::{Timestamp, TransactionError, TransactionOptions};
 use crate::error::{Error, Reason};
 use crate::shell::Driver;
@@ -25,14 +23,7 @@ pub(crate) struct Cluster {
     keyspace: Keyspace,
     /// The time limit of a call.
     limit: Duration,
-    background: Spawner,
-}
-
-/// Runs the tasks that continue after a call has returned.
-#[derive(Debug)]
-enum Spawner {
-    Tokio(Handle, Mutex<JoinSet<()>>),
-    Simulated(Arc<dyn Host>),
+    pub(super) background: Arc<Background>,
 }
 
 /// The keyspace that contains a client's keys.
@@ -55,21 +46,22 @@ impl Cluster {
             None => Keyspace::default(),
         };
         driver.connect(deadline).await?;
-        Ok(Arc::new(Cluster {
-            driver: Arc::new(driver),
-            keyspace,
-            limit: options.deadline,
-            background: Spawner::Tokio(Handle::current(), Mutex::default()),
-        }))
+        Ok(Cluster::new(driver, keyspace, options.deadline))
     }
 
     /// Creates the state of a client that runs in the simulator.
     pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> Arc<Cluster> {
+        let driver = Driver::simulated(host, KeyView::Encoded, seed);
+        Cluster::new(driver, Keyspace::default(), limit)
+    }
+
+    fn new(driver: Driver, keyspace: Keyspace, limit: Duration) -> Arc<Cluster> {
+        let driver = Arc::new(driver);
         Arc::new(Cluster {
-            driver: Arc::new(Driver::simulated(Arc::clone(&host), KeyView::Encoded, seed)),
-            keyspace: Keyspace::default(),
+            background: Arc::new(Background::new(&driver)),
+            driver,
+            keyspace,
             limit,
-            background: Spawner::Simulated(host),
         })
     }
 
@@ -102,27 +94,6 @@ impl Cluster {
     pub(crate) fn feed_source(&self) -> Source {
         let (driver, keyspace) = (Arc::clone(&self.driver), self.keyspace.clone());
         Source::new(driver, Family::Transactional, keyspace, self.limit)
-    }
-
-    /// Spawns a background task that may outlive its caller. It ends with the runtime at the
-    /// latest.
-    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        match &self.background {
-            Spawner::Tokio(runtime, tasks) => {
-                let mut tasks = tasks.lock();
-                while tasks.try_join_next().is_some() {}
-                tasks.spawn_on(work, runtime);
-            }
-            Spawner::Simulated(host) => host.spawn(Box::pin(work)),
-        }
-    }
-
-    /// Waits for all background tasks.
-    pub(crate) async fn wait_for_background(&self) {
-        if let Spawner::Tokio(_, tasks) = &self.background {
-            let mut tasks = std::mem::take(&mut *tasks.lock());
-            while tasks.join_next().await.is_some() {}
-        }
     }
 }
 

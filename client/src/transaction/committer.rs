@@ -1,5 +1,6 @@
 //! Executes a commit by sending the requests for its steps.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,8 +14,8 @@ use super::lock_status::Requester;
 use super::validation::Validation;
 use super::writes::Mutation;
 use super::{Snapshot, Timestamp, TransactionError, convert};
-use crate::ReadFrom;
 use crate::routing::Point;
+use crate::{Error, ReadFrom};
 
 /// The last `1 / STATUS_CHECK_DIVISOR` of a commit's time is reserved for the status check.
 const STATUS_CHECK_DIVISOR: u32 = 5;
@@ -37,8 +38,21 @@ pub(crate) struct Committer {
 }
 
 impl Committer {
-    /// Commits the mutations, which must be sorted by key and include the primary key.
+    /// Commits the mutations, which must be sorted by key and include the primary key. A task does that,
+    /// because other transactions wait for the commit's locks.
     pub(super) async fn run(
+        mut held: LockSet,
+        mutations: Vec<Mutation>,
+        validation: Validation,
+    ) -> Result<Timestamp, TransactionError> {
+        let driver = Arc::clone(&held.holder.cluster.driver);
+        held.unsettled = Some(held.holder.cluster.background.mark_unsettled());
+        let commit = Box::pin(Committer::commit(held, mutations, validation));
+        let stopped = || Err(Error::undetermined("the runtime has stopped").into());
+        driver.run_in_task(commit).await.unwrap_or_else(stopped)
+    }
+
+    async fn commit(
         held: LockSet,
         mutations: Vec<Mutation>,
         validation: Validation,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
+use super::background::Unsettled;
 use super::cluster::Cluster;
 use super::lock_status::{Fate, Lock};
 use super::{Timestamp, TransactionError};
@@ -42,6 +43,8 @@ pub(crate) struct LockSet {
     pub(crate) for_update: Timestamp,
     /// The commit timestamp, once known.
     pub(crate) committed: Option<Timestamp>,
+    /// Set when the commit starts. A cancelled commit drops the locks a little later than its caller returns.
+    pub(super) unsettled: Option<Unsettled>,
 }
 
 impl LockSet {
@@ -52,6 +55,7 @@ impl LockSet {
             reserved: BTreeSet::new(),
             for_update: Timestamp::ZERO,
             committed: None,
+            unsettled: None,
         }
     }
 }
@@ -61,7 +65,13 @@ impl Drop for LockSet {
         if !self.keys.is_empty() {
             let keys = std::mem::take(&mut self.keys);
             let end = self.holder.clone().resolve_locks(self.committed, keys);
-            self.holder.cluster.spawn(end);
+            let background = &self.holder.cluster.background;
+            let unsettled = self.unsettled.take();
+            let unsettled = unsettled.unwrap_or_else(|| background.mark_unsettled());
+            background.spawn(Box::pin(async move {
+                end.await;
+                drop(unsettled);
+            }));
         }
     }
 }

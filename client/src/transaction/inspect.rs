@@ -119,11 +119,13 @@ impl TransactionClient {
         Ok(resolved)
     }
 
-    /// Waits for background work, such as committing secondary keys and rolling back locks. A
-    /// program may exit without calling this; other clients then resolve the locks when they
-    /// encounter them.
+    /// Waits until the transactions that are committing or have ended hold no more locks, or until the
+    /// attempts to resolve those have reached their deadlines. It does not wait for open transactions, and is
+    /// safe to cancel.
+    ///
+    /// A program may exit without calling this; other clients then resolve the locks when they encounter them.
     pub async fn settle(&self) {
-        self.cluster.wait_for_background().await;
+        self.cluster.background.settle().await;
     }
 }
 

@@ -24,14 +24,14 @@ impl PessimisticLocks {
     pub(crate) fn new(holder: Holder) -> PessimisticLocks {
         let ((heartbeats, dropped), beating) = (oneshot::channel(), holder.clone());
         let until = holder.cluster.deadline();
-        holder.cluster.spawn(async move {
+        holder.cluster.background.spawn(Box::pin(async move {
             tokio::select! {
                 biased;
                 _ = dropped => {}
                 () = beating.cluster.driver.sleep_until(until) => {}
                 () = beating.clone().send_heartbeats() => {}
             }
-        });
+        }));
         PessimisticLocks {
             held: LockSet::new(holder),
             _heartbeats: heartbeats,
