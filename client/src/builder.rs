@@ -40,7 +40,7 @@ impl ClientBuilder {
     }
 
     /// Sets the time limit of each call, including all look-ups, attempts and waits. The default is
-    /// ten seconds.
+    /// ten seconds, and `Duration::MAX` sets no limit.
     pub fn deadline(mut self, deadline: Duration) -> ClientBuilder {
         self.options.deadline = deadline;
         self

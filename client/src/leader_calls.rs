@@ -98,7 +98,7 @@ impl LeaderCalls {
         request: RawLockingRequest,
         patience: Duration,
     ) -> Option<RawLockingResponse> {
-        let deadline = self.raw.now() + patience;
+        let deadline = self.raw.deadline_after(patience);
         let called = self.raw.call(Point::At(key), deadline, |_| request.clone());
         called.await.ok().map(|(response, _)| response)
     }
@@ -111,7 +111,7 @@ impl LeaderCalls {
         request: RawUnitsRequest,
         patience: Duration,
     ) -> Option<RawUnitsResponse> {
-        let (point, deadline) = (Point::At(key), self.raw.now() + patience);
+        let (point, deadline) = (Point::At(key), self.raw.deadline_after(patience));
         let request = |_: &Target| Ok(request.clone());
         let called = self.raw.call_as(Access::Read, point, deadline, request);
         called.await.ok().map(|(response, _)| response)
@@ -123,7 +123,7 @@ impl LeaderCalls {
         request: R,
         patience: Duration,
     ) -> Option<R::Response> {
-        let deadline = self.driver.now() + patience;
+        let deadline = self.driver.deadline_after(patience);
         let called = self
             .driver
             .call(Point::At(key), deadline, |_| request.clone());

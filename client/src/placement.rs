@@ -177,7 +177,7 @@ impl Link {
     /// # Errors
     /// Fails if there is no leader or no member responds.
     pub async fn leader(&self) -> Result<Leader, CallError> {
-        let deadline = self.clock.now() + self.timeout;
+        let deadline = self.clock.deadline_after(self.timeout);
         let address = self.known_leader(deadline).await?;
         let connected = self.connections.get(address.as_str());
         let cause = match timeout_at(self.clock.instant(deadline), connected).await {
@@ -203,7 +203,7 @@ impl Link {
     /// # Errors
     /// See [`CallError`].
     pub async fn call<R: PlacementRequest>(&self, request: R) -> Result<R::Response, CallError> {
-        let deadline = self.clock.now() + self.timeout;
+        let deadline = self.clock.deadline_after(self.timeout);
         self.call_with_deadline(request, deadline).await
     }
 
@@ -216,7 +216,7 @@ impl Link {
         &self,
         request: R,
     ) -> Result<R::Response, CallError> {
-        let deadline = self.clock.now() + self.timeout;
+        let deadline = self.clock.deadline_after(self.timeout);
         let last_deadline = Mutex::new(deadline);
         let attempt = || {
             let attempt_deadline = match R::DELIVERY {

@@ -292,6 +292,6 @@ impl RawClient {
 
     /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Duration {
-        self.driver.now() + self.options.deadline
+        self.driver.deadline_after(self.options.deadline)
     }
 }

@@ -21,7 +21,7 @@ mod timestamp_stream;
 mod timestamps;
 mod upload_window;
 
-pub(crate) use clock::Clock;
+pub(crate) use clock::{Clock, LIMIT_MAX};
 pub(crate) use connections::{Connections, is_unsent, root_cause};
 pub(crate) use drive::Driver;
 pub(crate) use parts::PARTS_AT_ONCE;

@@ -11,6 +11,7 @@ use super::RawClient;
 use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::routing::{Point, Route};
+use crate::shell::LIMIT_MAX;
 
 impl RawClient {
     /// Sends an encoded request to the leader of `home`, and returns the encoded response. A write is
@@ -29,7 +30,7 @@ impl RawClient {
                 request: request.clone(),
             })
         };
-        let (point, deadline) = (Point::At(home), self.driver.now() + patience);
+        let (point, deadline) = (Point::At(home), self.driver.deadline_after(patience));
         let called = self.driver.call_as(access, point, deadline, request);
         Ok(called.await?.0.response)
     }
@@ -51,7 +52,10 @@ impl RawClient {
                 request: request.clone(),
             })
         };
-        let times = (self.driver.now() + patience, overtime);
+        let times = (
+            self.driver.deadline_after(patience),
+            overtime.min(LIMIT_MAX),
+        );
         let called = Box::pin(self.driver.call_units(
             access,
             is_short,

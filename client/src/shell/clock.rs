@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// Longer time limits, such as `Duration::MAX`, count as this one. Sums of a few of them fit every clock.
+pub(crate) const LIMIT_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
+
 /// Measures the time since the client was created, on the runtime's monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
@@ -22,6 +25,11 @@ impl Clock {
     /// Returns the time since the clock was created.
     pub(crate) fn now(self) -> Duration {
         self.origin.elapsed()
+    }
+
+    /// Returns the deadline of a call that starts now.
+    pub(crate) fn deadline_after(self, limit: Duration) -> Duration {
+        self.now() + limit.min(LIMIT_MAX)
     }
 
     /// Returns the time on a monotonic clock with another origin. On Linux it counts suspension.
@@ -45,7 +53,7 @@ impl Clock {
 
     /// Converts a time on this clock into a runtime instant.
     pub(crate) fn instant(self, time: Duration) -> Instant {
-        self.origin + time
+        self.origin + time.min(2 * LIMIT_MAX)
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::time::sleep_until;
 use tracing::field::{Empty, display};
 use tracing::{Instrument, debug, debug_span};
 
-use super::clock::{Clock, random_seed};
+use super::clock::{Clock, LIMIT_MAX, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
 use super::feed::FeedPools;
@@ -140,6 +140,11 @@ impl Driver {
             None => self.clock.now(),
             Some(host) => host.now(),
         }
+    }
+
+    /// Returns the deadline of a call that starts now.
+    pub(crate) fn deadline_after(&self, limit: Duration) -> Duration {
+        self.now() + limit.min(LIMIT_MAX)
     }
 
     /// Returns the time on the clock of leases. See [`Clock::uptime`].

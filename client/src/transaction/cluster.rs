@@ -40,7 +40,7 @@ impl Cluster {
         options: TransactionOptions,
     ) -> Result<Arc<Cluster>, TransactionError> {
         let driver = Driver::new(placements, KeyView::Encoded, None, options.credentials);
-        let deadline = driver.now() + options.deadline;
+        let deadline = driver.deadline_after(options.deadline);
         let keyspace = match options.keyspace {
             Some(name) => Keyspace::load(&driver, name, deadline).await?,
             None => Keyspace::default(),
@@ -67,7 +67,7 @@ impl Cluster {
 
     /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Duration {
-        self.driver.now() + self.limit
+        self.driver.deadline_after(self.limit)
     }
 
     /// Returns a timestamp later than all those allocated before this call.

@@ -180,6 +180,6 @@ impl Source {
     }
 
     fn deadline(&self) -> Duration {
-        self.driver.now() + self.limit
+        self.driver.deadline_after(self.limit)
     }
 }

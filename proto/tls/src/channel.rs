@@ -24,6 +24,9 @@ use crate::traffic::{CountingStream, Traffic};
 /// Time without a response after which a ping is sent.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 
+/// hyper adds the timeout to an instant, which `Duration::MAX` would overflow.
+const PING_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 /// HTTP/2 receive windows per stream and per connection, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
@@ -182,7 +185,7 @@ impl Connector {
         Endpoint::from_shared(format!("http://{}", self.address))
             .unwrap_or_else(|_| Endpoint::from_static("http://invalid"))
             .http2_keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(self.credentials.timeouts().ping)
+            .keep_alive_timeout(self.credentials.timeouts().ping.min(PING_TIMEOUT_MAX))
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
