@@ -16,6 +16,10 @@
 //! Calls may be made from any thread, even one that runs async tasks. There, a call blocks that
 //! thread's tasks until it returns, at the latest at its deadline, but it never depends on them.
 //! Prefer the async client in async code.
+//!
+//! # Panics
+//!
+//! `fork` does not copy the network thread, so a call in the child panics. Connect a new client there.
 
 // The calls are `#[inline]` or generic, so that only the programs that make them compile them.
 mod calls;

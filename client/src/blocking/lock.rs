@@ -120,8 +120,11 @@ impl Lock {
 impl Drop for Lock {
     #[inline]
     fn drop(&mut self) {
-        // The network thread may end with this handle, before a release in the background.
-        let _otherwise_it_expires = self.release_once();
+        // The network thread may end with this handle, before a release in the background. After a fork, the
+        // lock still belongs to the parent.
+        if !self.worker.is_forked() {
+            let _otherwise_it_expires = self.release_once();
+        }
     }
 }
 

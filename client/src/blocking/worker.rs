@@ -16,6 +16,8 @@ use crate::{Error, Reason};
 #[derive(Clone, Debug)]
 pub(super) struct Worker {
     runtime: Handle,
+    /// The process that has the thread. A forked child has only this handle.
+    process: u32,
     /// The thread ends when the last handle is dropped.
     _running: Arc<oneshot::Sender<Infallible>>,
 }
@@ -40,8 +42,14 @@ impl Worker {
         })?;
         Ok(Worker {
             runtime: handle,
+            process: std::process::id(),
             _running: Arc::new(running),
         })
+    }
+
+    /// Returns whether this process is a fork of the one that has the thread.
+    pub(super) fn is_forked(&self) -> bool {
+        self.process != std::process::id()
     }
 
     /// Runs a future on the worker thread and blocks until it completes.
@@ -52,6 +60,10 @@ impl Worker {
         &self,
         call: impl Future<Output = T> + Send + 'static,
     ) -> T {
+        assert!(
+            !self.is_forked(),
+            "a blocking client does not work after `fork`; connect a new one in the child"
+        );
         let (sender, result) = sync_channel(1);
         self.runtime.spawn(async move {
             // The caller waits below.
