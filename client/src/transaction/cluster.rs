@@ -163,6 +163,7 @@ impl Keyspace {
         if let TransactionError::WriteConflict { key }
         | TransactionError::Locked { key, .. }
         | TransactionError::Deadlock { key }
+        | TransactionError::NotLocked { key }
         | TransactionError::AlreadyExists { key } = &mut error
         {
             *key = self.strip_prefix(key);

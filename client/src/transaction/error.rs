@@ -47,6 +47,16 @@ pub enum TransactionError {
         /// The key that this transaction waited for.
         key: Bytes,
     },
+    /// [`get_for_update`](crate::Transaction::get_for_update) was cancelled or has failed for a key that the
+    /// commit needs: one that the transaction writes, or the first that it tried to lock.
+    #[error(
+        "`get_for_update` of `{}` did not complete, and a transaction cannot skip its first key or one that it writes",
+        key.escape_ascii()
+    )]
+    NotLocked {
+        /// The key.
+        key: Bytes,
+    },
     /// The commit took long enough for another client to roll the transaction back.
     #[error("the transaction was rolled back by another client that found its locks")]
     RolledBack,
@@ -89,6 +99,7 @@ impl TransactionError {
                 | TransactionError::ReadConflict { .. }
                 | TransactionError::Locked { .. }
                 | TransactionError::Deadlock { .. }
+                | TransactionError::NotLocked { .. }
                 | TransactionError::RolledBack
         )
     }

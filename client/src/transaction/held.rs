@@ -1,6 +1,7 @@
 //! A transaction's locks: kept alive while it runs, and resolved after it ends.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(crate) struct LockSet {
     pub(crate) keys: Vec<Bytes>,
     /// The keys whose pessimistic locks were granted.
     pub(crate) reserved: BTreeSet<Bytes>,
+    /// The keys that may have a pessimistic lock, but are no part of the commit.
+    pub(super) abandoned: Vec<Bytes>,
     /// The read timestamp of the last pessimistic lock; zero if there is none.
     pub(crate) for_update: Timestamp,
     /// The commit timestamp, once known.
@@ -53,6 +56,7 @@ impl LockSet {
             holder,
             keys: Vec::new(),
             reserved: BTreeSet::new(),
+            abandoned: Vec::new(),
             for_update: Timestamp::ZERO,
             committed: None,
             unsettled: None,
@@ -62,17 +66,19 @@ impl LockSet {
 
 impl Drop for LockSet {
     fn drop(&mut self) {
-        if !self.keys.is_empty() {
-            let keys = std::mem::take(&mut self.keys);
-            let end = self.holder.clone().resolve_locks(self.committed, keys);
-            let background = &self.holder.cluster.background;
-            let unsettled = self.unsettled.take();
-            let unsettled = unsettled.unwrap_or_else(|| background.mark_unsettled());
-            background.spawn(Box::pin(async move {
-                end.await;
-                drop(unsettled);
-            }));
+        if self.keys.is_empty() && self.abandoned.is_empty() {
+            return;
         }
+        let (holder, committed) = (self.holder.clone(), self.committed);
+        let (keys, abandoned) = (take(&mut self.keys), take(&mut self.abandoned));
+        let background = &self.holder.cluster.background;
+        let unsettled = self.unsettled.take();
+        let unsettled = unsettled.unwrap_or_else(|| background.mark_unsettled());
+        background.spawn(Box::pin(async move {
+            holder.resolve_locks(committed, keys).await;
+            holder.unlock(&abandoned).await;
+            drop(unsettled);
+        }));
     }
 }
 
@@ -127,9 +133,29 @@ impl Holder {
             .await
     }
 
+    /// Removes the pessimistic locks of sorted keys. If this fails, clients that encounter them do so.
+    async fn unlock(&self, keys: &[Bytes]) {
+        if keys.is_empty() {
+            return;
+        }
+        let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
+        let Ok(now) = self.cluster.now(deadline).await else {
+            return;
+        };
+        let request = |keys: &[Bytes]| kvrpcpb::PessimisticRollbackRequest {
+            context: self.context(),
+            start_version: self.start.0,
+            for_update_ts: now.0,
+            keys: keys.to_vec(),
+        };
+        let _may_stay = driver
+            .call_all(ReadFrom::Leader, keys, deadline, request)
+            .await;
+    }
+
     /// Commits or rolls back the locks. If this fails, clients that encounter the locks resolve
     /// them.
-    async fn resolve_locks(self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
+    async fn resolve_locks(&self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
         let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
         keys.sort();
         keys.dedup();

@@ -42,8 +42,8 @@ struct Inner {
     mode: Mode,
     /// Whether a pessimistic lock has failed in a way that a retry can cure.
     has_conflict: AtomicBool,
-    /// `None` before the first pessimistic lock. The mutex is held while a lock is being requested.
-    reservations: tokio::sync::Mutex<Option<Box<PessimisticLocks>>>,
+    /// `None` before the first pessimistic lock, and once the commit has started.
+    reservations: Mutex<Option<Box<PessimisticLocks>>>,
 }
 
 /// The point at which a key that is read for update is locked.
@@ -70,7 +70,7 @@ impl Transaction {
                 reads: reads.map(|it| Arc::new(Mutex::new(it))),
                 mode,
                 has_conflict: AtomicBool::new(false),
-                reservations: tokio::sync::Mutex::default(),
+                reservations: Mutex::default(),
             }),
         }
     }
@@ -108,6 +108,9 @@ impl Transaction {
     /// A pessimistic transaction waits until it can lock the key, and then sees its newest value.
     /// An optimistic one reads as [`get`](Transaction::get) does, and its commit fails if the key
     /// has changed.
+    ///
+    /// A `timeout` around the call skips a busy key. The transaction can still commit, unless it writes that
+    /// key or has locked none before ([`TransactionError::NotLocked`]).
     pub async fn get_for_update(
         &self,
         key: impl Into<Bytes>,
@@ -120,16 +123,11 @@ impl Transaction {
         let value = match self.open.mode {
             Mode::Optimistic => self.open.snapshot.get(key.clone()).await?,
             Mode::Pessimistic => {
-                let keyspace = self.open.snapshot.cluster().keyspace();
-                let stored = keyspace.add_prefix(&key);
-                let mut locks = self.open.reservations.lock().await;
-                let locks = locks
-                    .get_or_insert_with(|| Box::new(PessimisticLocks::new(self.holder(&stored))));
-                let reserved = Box::pin(locks.acquire(stored)).await;
-                if reserved.as_ref().is_err_and(TransactionError::is_retryable) {
+                let locked = Box::pin(self.lock_pessimistically(&key)).await;
+                if locked.as_ref().is_err_and(TransactionError::is_retryable) {
                     self.open.has_conflict.store(true, Ordering::Relaxed);
                 }
-                reserved.map_err(|error| keyspace.strip_error_prefix(error))?
+                locked?
             }
         };
         self.record(|reads| reads.on_locked(&key, value.as_ref()));
@@ -217,7 +215,7 @@ impl Transaction {
         let Some(writes) = self.open.writes.lock().take() else {
             return Ok(None);
         };
-        let reservations = self.open.reservations.lock().await.take();
+        let reservations = self.open.reservations.lock().take();
         let keyspace = self.open.snapshot.cluster().keyspace();
         let own = |error| keyspace.strip_error_prefix(error);
         let stored = |mutation: Mutation| Mutation {
@@ -227,7 +225,7 @@ impl Transaction {
         let mutations: Vec<Mutation> = writes.finish()?.into_iter().map(stored).collect();
         let held = match (reservations, choose_primary(&mutations)) {
             (_, None) => return Ok(Some(self.timestamp())),
-            (Some(reservations), _) => reservations.finish().map_err(own)?,
+            (Some(reservations), _) => reservations.finish(&mutations).map_err(own)?,
             (None, Some(primary)) => LockSet::new(self.holder(primary)),
         };
         let validation = self.validation(&held, &mutations)?;
@@ -236,6 +234,22 @@ impl Transaction {
             .await
             .map(Some)
             .map_err(own)
+    }
+
+    /// Locks a key, and returns its newest value.
+    async fn lock_pessimistically(&self, key: &Bytes) -> Result<Option<Bytes>, TransactionError> {
+        let cluster = self.open.snapshot.cluster();
+        let (stored, deadline) = (cluster.keyspace().add_prefix(key), cluster.deadline());
+        let request = (self.open.reservations.lock())
+            .get_or_insert_with(|| Box::new(PessimisticLocks::new(self.holder(&stored))))
+            .request(stored.clone(), deadline);
+        let grant = request
+            .await
+            .map_err(|it| cluster.keyspace().strip_error_prefix(it))?;
+        if let Some(locks) = &mut *self.open.reservations.lock() {
+            locks.on_granted(stored, grant.as_of);
+        }
+        Ok(grant.value)
     }
 
     fn validation(
