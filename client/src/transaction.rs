@@ -152,6 +152,10 @@ impl TransactionClient {
     /// [`TransactionError::ReadConflict`] if a result differs. Readers of the written keys wait meanwhile.
     /// A scan counts as far as it was consumed. A transaction has no further cost if it only reads, or if it
     /// reads only keys that it writes or locks.
+    ///
+    /// All values that a transaction returns belong to one state, also if it never commits. That holds for
+    /// [`begin`](TransactionClient::begin) too; there, the program itself starts again after an error that
+    /// [is retryable](TransactionError::is_retryable).
     #[must_use]
     pub fn serializable(&self) -> TransactionClient {
         TransactionClient {
@@ -187,7 +191,7 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Optimistic, body, |_, error| error.is_retryable())
+        self.run(Mode::Optimistic, body, Transaction::is_conflict)
             .await
     }
 
@@ -200,7 +204,7 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Pessimistic, body, |_, error| error.is_retryable())
+        self.run(Mode::Pessimistic, body, Transaction::is_conflict)
             .await
     }
 
@@ -279,10 +283,10 @@ impl TransactionClient {
 
     pub(crate) async fn open(&self, mode: Mode) -> Result<Transaction, TransactionError> {
         let began = self.cluster.driver.now();
-        let reads = self
-            .is_serializable
-            .then(|| Reads::new(Digest(self.cluster.driver.random())));
-        Ok(Transaction::new(self.snapshot().await?, began, mode, reads))
+        let seed = (self.is_serializable).then(|| Digest(self.cluster.driver.random()));
+        let snapshot = self.snapshot().await?;
+        let reads = seed.map(|seed| Reads::new(snapshot.timestamp(), seed));
+        Ok(Transaction::new(snapshot, began, mode, reads))
     }
 
     /// Returns the newest value of a key, or `None` if the key does not exist. This takes one call,

@@ -67,7 +67,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
-        self.run(Mode::Optimistic, body, |_, error| error.is_retryable())
+        self.run(Mode::Optimistic, body, crate::Transaction::is_conflict)
     }
 
     /// See [`crate::TransactionClient::pessimistic_transaction`].
@@ -75,7 +75,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
-        self.run(Mode::Pessimistic, body, |_, error| error.is_retryable())
+        self.run(Mode::Pessimistic, body, crate::Transaction::is_conflict)
     }
 
     /// See [`crate::TransactionClient::try_transaction`].

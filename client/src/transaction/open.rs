@@ -13,7 +13,7 @@ use super::pessimistic::PessimisticLocks;
 use super::reads::Reads;
 use super::scan::TransactionScan;
 use super::snapshot::Snapshot;
-use super::validation::Validation;
+use super::validation::{self, Validation};
 use super::writes::{Mutation, Writes, choose_primary};
 use super::{Timestamp, TransactionError};
 use crate::error::Error;
@@ -86,7 +86,12 @@ impl Transaction {
         self.open.has_conflict.load(Ordering::Relaxed)
     }
 
-    /// Returns the start timestamp, at which the transaction reads.
+    /// Returns whether a closure's error may be the result of a conflict, whatever the closure has made of it.
+    pub(crate) fn is_conflict(&self, error: &TransactionError) -> bool {
+        error.is_retryable() || self.open.reads.is_some() && self.has_conflict()
+    }
+
+    /// Returns the start timestamp, at which the transaction begins to read.
     pub fn timestamp(&self) -> Timestamp {
         self.open.snapshot.timestamp()
     }
@@ -97,16 +102,21 @@ impl Transaction {
         if let Some(own) = self.buffered_value(&key) {
             return Ok(own);
         }
-        let value = self.open.snapshot.get(key.clone()).await?;
-        self.record(|reads| reads.on_get(&key, value.as_ref()));
-        Ok(value)
+        loop {
+            let snapshot = self.snapshot();
+            let value = snapshot.get(key.clone()).await?;
+            if self.record(&snapshot, |reads| reads.on_get(&key, value.as_ref())) {
+                return Ok(value);
+            }
+        }
     }
 
     /// Returns the value of a key, and ensures that this transaction commits only if no other
     /// changes the key first. This prevents write skew.
     ///
     /// A pessimistic transaction waits until it can lock the key, and then sees its newest value.
-    /// An optimistic one reads as [`get`](Transaction::get) does, and its commit fails if the key
+    /// If it is serializable, its other reads move to that state too, and the call fails with
+    /// [`TransactionError::ReadConflict`] if one of them has changed. An optimistic one reads as [`get`](Transaction::get) does, and its commit fails if the key
     /// has changed.
     ///
     /// A `timeout` around the call skips a busy key. The transaction can still commit, unless it writes that
@@ -130,7 +140,6 @@ impl Transaction {
                 locked?
             }
         };
-        self.record(|reads| reads.on_locked(&key, value.as_ref()));
         self.write(|writes| writes.lock(key, value.clone()));
         Ok(value)
     }
@@ -157,13 +166,19 @@ impl Transaction {
                 None => others.push(key),
             }
         }
-        let mut found = self.open.snapshot.batch_get(others.clone()).await?;
-        self.record(|reads| {
-            for key in &others {
-                let index = found.binary_search_by_key(&key, |it| &it.0);
-                reads.on_get(key, index.ok().map(|it| &found[it].1));
+        let mut found = loop {
+            let snapshot = self.snapshot();
+            let found = snapshot.batch_get(others.clone()).await?;
+            let on_found = |reads: &mut Reads| {
+                for key in &others {
+                    let index = found.binary_search_by_key(&key, |it| &it.0);
+                    reads.on_get(key, index.ok().map(|it| &found[it].1));
+                }
+            };
+            if self.record(&snapshot, on_found) {
+                break found;
             }
-        });
+        };
         found.append(&mut own);
         found.sort();
         found.dedup();
@@ -173,8 +188,7 @@ impl Transaction {
     /// Starts a scan that includes the transaction's writes so far. Nothing is read before
     /// [`TransactionScan::next`].
     pub fn scan(&self, scan: Scan) -> TransactionScan {
-        let writes = self.open.writes.lock();
-        let snapshot = self.open.snapshot.clone();
+        let (snapshot, writes) = (self.snapshot(), self.open.writes.lock());
         TransactionScan::new(snapshot, scan, writes.as_ref(), self.open.reads.as_ref())
     }
 
@@ -228,7 +242,7 @@ impl Transaction {
             (Some(reservations), _) => reservations.finish(&mutations).map_err(own)?,
             (None, Some(primary)) => LockSet::new(self.holder(primary)),
         };
-        let validation = self.validation(&held, &mutations)?;
+        let validation = self.validation(&mutations)?;
         // Boxed, so that the callers' futures do not each copy its state.
         Box::pin(Committer::run(held, mutations, validation))
             .await
@@ -246,37 +260,45 @@ impl Transaction {
         let grant = request
             .await
             .map_err(|it| cluster.keyspace().strip_error_prefix(it))?;
+        if let Some(reads) = &self.open.reads {
+            validation::advance(reads, &self.open.snapshot, (key, &grant), deadline).await?;
+        }
         if let Some(locks) = &mut *self.open.reservations.lock() {
             locks.on_granted(stored, grant.as_of);
         }
         Ok(grant.value)
     }
 
-    fn validation(
-        &self,
-        held: &LockSet,
-        mutations: &[Mutation],
-    ) -> Result<Validation, TransactionError> {
+    fn validation(&self, mutations: &[Mutation]) -> Result<Validation, TransactionError> {
         let Some(reads) = &self.open.reads else {
             return Ok(Validation::default());
         };
-        // A pessimistic lock does not show that its key is unchanged since the snapshot.
         let is_checked = |key: &Bytes| {
-            let key = held.holder.cluster.keyspace().add_prefix(key);
+            let key = self.open.snapshot.cluster().keyspace().add_prefix(key);
             mutations.binary_search_by_key(&&key, |it| &it.key).is_ok()
-                && !held.reserved.contains(&key)
         };
-        let reads = std::mem::take(&mut *reads.lock());
-        Ok(Validation {
-            seed: reads.seed,
-            reads: reads.finish(is_checked)?,
-        })
+        Validation::of(&reads.lock(), is_checked)
     }
 
-    fn record(&self, record: impl FnOnce(&mut Reads)) {
-        if let Some(reads) = &self.open.reads {
-            record(&mut reads.lock());
+    /// Returns the snapshot for the next read.
+    fn snapshot(&self) -> Snapshot {
+        match &self.open.reads {
+            Some(reads) => self.open.snapshot.at(reads.lock().version),
+            None => self.open.snapshot.clone(),
         }
+    }
+
+    /// Records a read of `snapshot`. Returns false if the transaction has moved to a later one meanwhile, so
+    /// that the read must be repeated.
+    fn record(&self, snapshot: &Snapshot, record: impl FnOnce(&mut Reads)) -> bool {
+        let Some(mut reads) = self.open.reads.as_ref().map(|it| it.lock()) else {
+            return true;
+        };
+        let is_current = reads.version == snapshot.timestamp();
+        if is_current {
+            record(&mut reads);
+        }
+        is_current
     }
 
     fn holder(&self, primary: &Bytes) -> Holder {

@@ -1,4 +1,4 @@
-//! The reads of a serializable transaction, which its commit [repeats](super::validation).
+//! The reads of a serializable transaction, which it [repeats](super::validation) at a later timestamp.
 //!
 //! Values are kept as digests, so a key or a scan needs the same memory whatever it returned.
 
@@ -7,7 +7,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 
-use super::TransactionError;
+use super::{Timestamp, TransactionError};
+use crate::batch::{PART_BYTES_MAX, PART_KEYS_MAX};
 use crate::range::{Scan, bound_after};
 use crate::walk::Direction;
 
@@ -21,12 +22,16 @@ const SCAN_OVERHEAD_BYTES: usize = 256;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Digest(pub(super) u64);
 
-/// The keys and ranges that a transaction has read from its snapshot.
+/// The keys and ranges that a transaction has read. All have the same results at `version`.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
+    /// The timestamp at which the transaction reads. It begins as the start timestamp, and only rises.
+    pub(super) version: Timestamp,
     /// The digest of an empty sequence.
     pub(super) seed: Digest,
-    keys: BTreeMap<Bytes, Digest>,
+    /// The number of results so far. It shows whether a list of [`Reads::to_repeat`] is still complete.
+    pub(super) results: u64,
+    keys: BTreeMap<Bytes, KeyRead>,
     scans: Vec<ScanRead>,
     bytes: usize,
 }
@@ -34,8 +39,16 @@ pub(super) struct Reads {
 /// A read to repeat.
 #[derive(Debug)]
 pub(super) enum Read {
-    Key(Bytes),
-    Scan(Scan),
+    /// Sorted keys for one request, with the digests of their values.
+    Keys(Vec<(Bytes, Digest)>),
+    Scan(Scan, Digest),
+}
+
+/// The value that the program has seen in a key.
+#[derive(Debug)]
+struct KeyRead {
+    digest: Digest,
+    len: usize,
 }
 
 /// The part of a scan that the program has consumed.
@@ -59,6 +72,8 @@ pub(super) struct ScanCursor {
     left: u64,
     /// The stored pairs that were read ahead.
     pub(super) buffered: VecDeque<(Bytes, Bytes)>,
+    /// The last key that was returned.
+    pub(super) last_key: Option<Bytes>,
 }
 
 impl Digest {
@@ -70,8 +85,9 @@ impl Digest {
 }
 
 impl Reads {
-    pub(super) fn new(seed: Digest) -> Reads {
+    pub(super) fn new(version: Timestamp, seed: Digest) -> Reads {
         Reads {
+            version,
             seed,
             ..Reads::default()
         }
@@ -80,17 +96,15 @@ impl Reads {
     pub(super) fn on_get(&mut self, key: &[u8], value: Option<&Bytes>) {
         if !self.keys.contains_key(key) {
             // A copy, because the key may share the buffer of a whole page.
-            self.keys
-                .insert(Bytes::copy_from_slice(key), self.seed.with(&value));
+            self.insert(Bytes::copy_from_slice(key), value);
             self.charge(key.len() + KEY_OVERHEAD_BYTES);
         }
     }
 
-    /// Forgets a read if the key still had the same value when it was locked.
-    pub(super) fn on_locked(&mut self, key: &[u8], value: Option<&Bytes>) {
-        if self.keys.get(key) == Some(&self.seed.with(&value)) {
-            self.keys.remove(key);
-        }
+    /// Records the value of a locked key, because the lock may expire. Like the transaction's writes, which
+    /// share the key, it does not count toward the limit.
+    pub(super) fn on_locked(&mut self, key: Bytes, value: Option<&Bytes>) {
+        self.insert(key, value);
     }
 
     pub(super) fn on_scan(&mut self, scan: &Scan) -> ScanCursor {
@@ -98,6 +112,7 @@ impl Reads {
             index: self.scans.len(),
             left: scan.limit.unwrap_or(u64::MAX),
             buffered: VecDeque::new(),
+            last_key: None,
         };
         self.scans.push(ScanRead {
             scan: scan.clone(),
@@ -129,27 +144,42 @@ impl Reads {
             None => read.is_exhausted = true,
         }
         cursor.left -= 1;
+        cursor.last_key = key.cloned();
+        self.results += 1;
         let growth = read.last_key.capacity() - capacity;
         self.charge(growth);
     }
 
-    /// Returns the reads to repeat, with their digests. It leaves out the keys that the commit itself
-    /// checks for conflicts.
-    pub(super) fn finish(
-        self,
+    /// Returns the reads to repeat. It leaves out the keys that the commit itself checks for conflicts.
+    pub(super) fn to_repeat(
+        &self,
         is_checked: impl Fn(&Bytes) -> bool,
-    ) -> Result<Vec<(Read, Digest)>, TransactionError> {
+    ) -> Result<Vec<Read>, TransactionError> {
         if self.bytes > BYTES_MAX {
             return Err(TransactionError::TooManyReads {
                 bytes_max: BYTES_MAX,
             });
         }
-        let keys = self.keys.into_iter().filter(|(key, _)| !is_checked(key));
-        let scans = self.scans.into_iter().filter_map(ScanRead::finish);
-        Ok(keys
-            .map(|(key, digest)| (Read::Key(key), digest))
-            .chain(scans)
-            .collect())
+        let (mut reads, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (key, read) in self.keys.iter().filter(|(key, _)| !is_checked(key)) {
+            batch.push((key.clone(), read.digest));
+            bytes += key.len() + read.len;
+            if batch.len() == PART_KEYS_MAX || bytes >= PART_BYTES_MAX {
+                reads.push(Read::Keys(std::mem::take(&mut batch)));
+                bytes = 0;
+            }
+        }
+        reads.extend((!batch.is_empty()).then_some(Read::Keys(batch)));
+        reads.extend(self.scans.iter().filter_map(ScanRead::to_repeat));
+        Ok(reads)
+    }
+
+    fn insert(&mut self, key: Bytes, value: Option<&Bytes>) {
+        self.results += 1;
+        self.keys.entry(key).or_insert(KeyRead {
+            digest: self.seed.with(&value),
+            len: value.map_or(0, Bytes::len),
+        });
     }
 
     fn charge(&mut self, bytes: usize) {
@@ -161,16 +191,16 @@ impl Reads {
 }
 
 impl ScanRead {
-    fn finish(self) -> Option<(Read, Digest)> {
+    fn to_repeat(&self) -> Option<Read> {
         // One more pair is enough to show a difference.
-        let mut scan = self.scan.limit(self.pairs + 1);
+        let mut scan = self.scan.clone().limit(self.pairs + 1);
         match scan.direction {
             _ if self.is_exhausted => {}
             _ if self.last_key.is_empty() => return None,
             Direction::Forward => scan.upper = bound_after(&self.last_key),
-            Direction::Reverse => scan.lower = self.last_key.into(),
+            Direction::Reverse => scan.lower = self.last_key.clone().into(),
         }
-        Some((Read::Scan(scan), self.digest))
+        Some(Read::Scan(scan, self.digest))
     }
 }
 

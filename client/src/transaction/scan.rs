@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, Stream};
 use parking_lot::Mutex;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb;
 
 use super::reads::{Reads, ScanCursor};
@@ -26,6 +27,8 @@ pub struct TransactionScan {
     snapshot: Snapshot,
     merged: MergedScan,
     pages: Pages,
+    /// The whole range.
+    range: Walk,
     /// The error for an invalid bound, returned by the first `next`.
     refused: Option<TransactionError>,
     /// The reads of a serializable transaction, and this scan's place in them.
@@ -45,10 +48,11 @@ impl TransactionScan {
             keyspace.add_prefix(&scan.lower),
             keyspace.add_prefix_to_end(&scan.upper),
         );
+        let range = Walk::new(scan.direction, lower, upper);
         TransactionScan {
             merged: MergedScan::new(writes, &scan),
             pages: Pages {
-                walk: Walk::new(scan.direction, lower, upper),
+                walk: range.clone(),
                 direction: scan.direction,
                 keys_only: scan.keys_only,
                 version: snapshot.timestamp(),
@@ -57,6 +61,7 @@ impl TransactionScan {
                 context: kvrpcpb::Context::default(),
                 answer: kvrpcpb::ScanResponse::default(),
             },
+            range,
             refused: checked.err().map(TransactionError::from),
             recorder: reads.map(|it| (Arc::clone(it), it.lock().on_scan(&scan))),
             snapshot,
@@ -80,13 +85,35 @@ impl TransactionScan {
 
     /// Returns the next result if that needs no call.
     pub(crate) fn next_buffered(&mut self) -> Next {
-        let next = self.merged.next();
-        match (&mut self.recorder, &next) {
-            (Some((reads, cursor)), Next::Pair(key, _)) => reads.lock().on_next(cursor, Some(key)),
-            (Some((reads, cursor)), Next::End) => reads.lock().on_next(cursor, None),
-            (None, _) | (_, Next::Read) => {}
+        let Some((reads, mut cursor)) = self.recorder.take() else {
+            return self.merged.next();
+        };
+        let mut recorded = reads.lock();
+        if recorded.version != self.pages.version && !planted(Mutant::ScanKeepsOldSnapshot) {
+            self.move_to(recorded.version, &mut cursor);
         }
+        let next = self.merged.next();
+        match &next {
+            Next::Pair(key, _) => recorded.on_next(&mut cursor, Some(key)),
+            Next::End => recorded.on_next(&mut cursor, None),
+            Next::Read => {}
+        }
+        drop(recorded);
+        self.recorder = (next != Next::End).then_some((reads, cursor));
         next
+    }
+
+    /// Discards the pairs that were read ahead, and continues after the last result in a later snapshot.
+    fn move_to(&mut self, version: Timestamp, cursor: &mut ScanCursor) {
+        self.snapshot = self.snapshot.at(version);
+        self.pages.version = version;
+        self.pages.walk = self.range.clone();
+        if let Some(last) = &cursor.last_key {
+            self.pages
+                .resume_after(&self.snapshot.cluster().keyspace().add_prefix(last));
+        }
+        cursor.buffered.clear();
+        self.merged.discard_stored();
     }
 
     /// Converts the scan into a [`Stream`], which ends after the first error.
@@ -169,6 +196,13 @@ impl Pages {
     fn limit(&self) -> u32 {
         self.pairs_max.min(self.wanted)
     }
+
+    fn resume_after(&mut self, key: &Bytes) {
+        self.walk.resume_from(match self.direction {
+            Direction::Forward => successor(key),
+            Direction::Reverse => key.clone(),
+        });
+    }
 }
 
 impl Visit for Pages {
@@ -200,12 +234,7 @@ impl Visit for Pages {
         let pairs = &answer.pairs;
         if answer.error.is_none() && pairs.iter().all(|pair| pair.error.is_none()) {
             match pairs.last() {
-                Some(last) if pairs.len() >= self.limit() as usize => {
-                    self.walk.resume_from(match self.direction {
-                        Direction::Forward => successor(&last.key),
-                        Direction::Reverse => last.key.clone(),
-                    });
-                }
+                Some(last) if pairs.len() >= self.limit() as usize => self.resume_after(&last.key),
                 _ => self.walk.finish_region(route),
             }
             let bytes = pairs.iter().map(|pair| pair.key.len() + pair.value.len());

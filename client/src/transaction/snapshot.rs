@@ -38,6 +38,14 @@ impl Snapshot {
         }
     }
 
+    /// Returns a snapshot of the same keys at another timestamp.
+    pub(super) fn at(&self, version: Timestamp) -> Snapshot {
+        Snapshot {
+            version,
+            ..self.clone()
+        }
+    }
+
     /// Lets the transaction that began at `start` read past its own locks, until one common deadline.
     pub(super) fn for_validation(self, start: Timestamp, deadline: Duration) -> Snapshot {
         Snapshot {

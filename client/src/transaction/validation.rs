@@ -11,6 +11,10 @@
 //! * Otherwise it prewrites, allocates the timestamp, reads at it, and commits at exactly that timestamp.
 //!   Any commit that those reads miss gets a later timestamp (T4).
 //!
+//! Before the commit, all that it has read equals the state at one timestamp, so the result of a transaction
+//! that fails is consistent too. That is its start, until a pessimistic lock returns a newer value. It then
+//! repeats its reads at the lock's timestamp, and continues there ([`advance`]).
+//!
 //! # Progress
 //!
 //! * Its locks have no minimum commit timestamp, so readers wait for them, as for an asynchronous commit. If
@@ -18,24 +22,74 @@
 //! * It waits for the locks of younger transactions, and fails on those of older ones. Of several
 //!   that wait for each other, the oldest commits.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use tinykv_mutants::{Mutant, planted};
 
-use super::reads::{Digest, Read};
+use super::pessimistic::Grant;
+use super::reads::{Digest, Read, Reads};
 use super::{Snapshot, TransactionError};
+use crate::range::Scan;
 
-/// Maximum number of reads in flight.
+/// Maximum number of scans and batches of keys in flight.
 const READS_AT_ONCE: usize = 64;
 
-/// The reads that a commit must repeat, with the digests of their results.
+/// The reads that must be repeated, with the digests of their results.
 #[derive(Debug, Default)]
 pub(super) struct Validation {
-    pub(super) seed: Digest,
-    pub(super) reads: Vec<(Read, Digest)>,
+    seed: Digest,
+    reads: Vec<Read>,
+}
+
+/// Adds the value of a pessimistic lock to the reads of the transaction that began at `start`. If the value
+/// may be newer than the reads, those first move to the lock's timestamp.
+///
+/// # Errors
+/// Fails if one of the reads has another result there. They then stay at their timestamp.
+pub(super) async fn advance(
+    reads: &Mutex<Reads>,
+    start: &Snapshot,
+    (key, grant): (&Bytes, &Grant),
+    deadline: Duration,
+) -> Result<(), TransactionError> {
+    let snapshot = start
+        .at(grant.as_of)
+        .for_validation(start.timestamp(), deadline);
+    let mut validated = None;
+    loop {
+        let validation = {
+            let mut reads = reads.lock();
+            // Other calls of the transaction may have returned further results meanwhile.
+            if validated == Some(reads.results) {
+                reads.version = reads.version.max(grant.as_of);
+            }
+            if reads.version >= grant.as_of || planted(Mutant::LockNewerThanSnapshot) {
+                reads.on_locked(key.clone(), grant.value.as_ref());
+                return Ok(());
+            }
+            validated = Some(reads.results);
+            Validation::of(&reads, |_| false)?
+        };
+        validation.run(&snapshot).await?;
+    }
 }
 
 impl Validation {
+    /// See [`Reads::to_repeat`].
+    pub(super) fn of(
+        reads: &Reads,
+        is_checked: impl Fn(&Bytes) -> bool,
+    ) -> Result<Validation, TransactionError> {
+        Ok(Validation {
+            seed: reads.seed,
+            reads: reads.to_repeat(is_checked)?,
+        })
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.reads.is_empty()
     }
@@ -49,26 +103,44 @@ impl Validation {
         Box::pin(repeats.buffer_unordered(READS_AT_ONCE).try_collect())
     }
 
-    async fn repeat(
-        &self,
-        snapshot: &Snapshot,
-        (read, expected): &(Read, Digest),
-    ) -> Result<(), TransactionError> {
-        let (key, digest) = match read {
-            Read::Key(key) => (key, self.seed.with(&snapshot.get(key.clone()).await?)),
-            Read::Scan(_) if planted(Mutant::ValidationSkipsRanges) => return Ok(()),
-            Read::Scan(scan) => {
-                let (mut pairs, mut digest) = (Box::new(snapshot.scan(scan.clone())), self.seed);
-                while let Some(pair) = pairs.next().await? {
-                    digest = digest.with(&pair);
-                }
-                (&scan.lower, digest)
+    async fn repeat(&self, snapshot: &Snapshot, read: &Read) -> Result<(), TransactionError> {
+        let changed = match read {
+            Read::Keys(keys) => self.find_changed(snapshot, keys).await?,
+            Read::Scan(..) if planted(Mutant::ValidationSkipsRanges) => None,
+            Read::Scan(scan, expected) => {
+                (self.digest_of(snapshot, scan).await? != *expected).then_some(&scan.lower)
             }
         };
-        if digest == *expected {
-            Ok(())
-        } else {
-            Err(TransactionError::ReadConflict { key: key.clone() })
+        match changed {
+            Some(key) => Err(TransactionError::ReadConflict { key: key.clone() }),
+            None => Ok(()),
         }
+    }
+
+    /// Returns the first of the sorted keys whose value has another digest.
+    async fn find_changed<'a>(
+        &self,
+        snapshot: &Snapshot,
+        keys: &'a [(Bytes, Digest)],
+    ) -> Result<Option<&'a Bytes>, TransactionError> {
+        let found = snapshot.batch_get(keys.iter().map(|it| it.0.clone()).collect());
+        let mut found = found.await?.into_iter().peekable();
+        let changed = keys.iter().find(|(key, expected)| {
+            let value = found.next_if(|it| it.0 == key).map(|it| it.1);
+            self.seed.with(&value) != *expected
+        });
+        Ok(changed.map(|it| &it.0))
+    }
+
+    async fn digest_of(
+        &self,
+        snapshot: &Snapshot,
+        scan: &Scan,
+    ) -> Result<Digest, TransactionError> {
+        let (mut pairs, mut digest) = (Box::new(snapshot.scan(scan.clone())), self.seed);
+        while let Some(pair) = pairs.next().await? {
+            digest = digest.with(&pair);
+        }
+        Ok(digest)
     }
 }

@@ -166,6 +166,8 @@ pub(crate) struct MergedScan {
     left: u64,
     /// The transaction's own writes in the rest of the range.
     own: VecDeque<(Bytes, Option<Bytes>)>,
+    /// The transaction's own deletes that were passed since the last result.
+    passed: Vec<Bytes>,
     /// Stored pairs that were read but not yet returned.
     stored: VecDeque<(Bytes, Bytes)>,
     /// Whether all stored pairs have been read.
@@ -189,6 +191,7 @@ impl MergedScan {
             direction: scan.direction,
             left: scan.limit.unwrap_or(u64::MAX),
             own: writes.map_or_else(VecDeque::new, |writes| writes.scan(scan)),
+            passed: Vec::new(),
             stored: VecDeque::new(),
             is_read: false,
         }
@@ -198,6 +201,15 @@ impl MergedScan {
     pub(crate) fn on_read(&mut self, pairs: impl IntoIterator<Item = (Bytes, Bytes)>, last: bool) {
         self.stored.extend(pairs);
         self.is_read = last;
+    }
+
+    /// Returns to the state just after the last result, without any stored pairs.
+    pub(crate) fn discard_stored(&mut self) {
+        self.stored.clear();
+        self.is_read = false;
+        for key in self.passed.drain(..).rev() {
+            self.own.push_front((key, None));
+        }
     }
 
     /// Returns the number of stored pairs still needed, with an allowance for those that the
@@ -226,14 +238,16 @@ impl MergedScan {
                         self.stored.pop_front();
                     }
                     let (key, value) = self.own.pop_front().expect("it is the first");
-                    match value {
-                        Some(value) => Some((key, value)),
-                        None => continue,
-                    }
+                    let Some(value) = value else {
+                        self.passed.push(key);
+                        continue;
+                    };
+                    Some((key, value))
                 }
             };
             let Some((key, value)) = pair else { break };
             self.left -= 1;
+            self.passed.clear();
             return Next::Pair(key, value);
         }
         Next::End

@@ -166,6 +166,8 @@ impl Mutant {
             Mutant::ValidationSkipsRanges => "T5",
             Mutant::ValidationIgnoresLocks => "T5",
             Mutant::ValidationNotRepeated => "T5",
+            Mutant::LockNewerThanSnapshot => "T5",
+            Mutant::ScanKeepsOldSnapshot => "T5",
             Mutant::TimestampsServedByCaller => "K14",
             Mutant::LateStartAccepted => "B5, B7",
             Mutant::MergeIgnoresSeries => "B5, B7",

@@ -391,6 +391,10 @@ pub enum Mutant {
     /// A serializable commit does not repeat its reads after a new timestamp. Readers can also push
     /// its commit, without which it would need no second timestamp.
     ValidationNotRepeated,
+    /// A serializable transaction keeps its snapshot after it has locked a key with a newer value.
+    LockNewerThanSnapshot,
+    /// A scan continues in the old snapshot after its transaction has moved to a newer one.
+    ScanKeepsOldSnapshot,
     /// A caller's future requests the timestamps of all callers, instead of a task of the client.
     TimestampsServedByCaller,
     /// A region enters a series again, or an earlier one, on a late copy of the command.
@@ -657,6 +661,8 @@ impl Mutant {
         Mutant::ValidationSkipsRanges,
         Mutant::ValidationIgnoresLocks,
         Mutant::ValidationNotRepeated,
+        Mutant::LockNewerThanSnapshot,
+        Mutant::ScanKeepsOldSnapshot,
         Mutant::TimestampsServedByCaller,
         Mutant::LateStartAccepted,
         Mutant::MergeIgnoresSeries,

@@ -66,8 +66,8 @@ proptest! {
         data.remove(&changed);
         data.extend(value.map(|it| (changed, it)));
         let after = consume(&data, &writes, &scan, calls, &mut Reads::default());
-        let is_valid = reads.finish(|_| false)?.into_iter().all(|(read, digest)| {
-            let Read::Scan(scan) = read else { unreachable!() };
+        let is_valid = reads.to_repeat(|_| false)?.into_iter().all(|read| {
+            let Read::Scan(scan, digest) = read else { unreachable!() };
             let pairs = stored(&data, &scan).into_iter().take(scan.limit.expect("a limit") as usize);
             pairs.fold(Digest::default(), |digest, pair| digest.with(&pair)) == digest
         });
@@ -83,7 +83,26 @@ fn reads_beyond_the_limit_are_dropped_and_fail_the_commit() {
     }
     assert!(reads.keys.is_empty());
     assert!(matches!(
-        reads.finish(|_| true),
+        reads.to_repeat(|_| true),
         Err(TransactionError::TooManyReads { .. })
     ));
+}
+
+#[test]
+fn keys_are_repeated_in_batches_of_bounded_count_and_size() {
+    for (value_bytes, expected) in [
+        (10, vec![512, 488]),
+        (10 << 10, [vec![103; 9], vec![73]].concat()),
+    ] {
+        let (mut reads, value) = (Reads::default(), Bytes::from(vec![0; value_bytes]));
+        for number in 0..1_000u16 {
+            reads.on_get(&number.to_be_bytes(), Some(&value));
+        }
+        let len = |read| match read {
+            Read::Keys(keys) => keys.len(),
+            Read::Scan(..) => unreachable!(),
+        };
+        let batches = reads.to_repeat(|_| false).expect("they fit");
+        assert_eq!(Vec::from_iter(batches.into_iter().map(len)), expected);
+    }
 }

@@ -183,4 +183,5 @@ methods!(
     Restore: backup::RestoreFileRequest,
     RemoveOthers: backup::RemoveOthersRequest,
     Archive: archive::ArchiveRequest,
+    TransactionBatchGet: kvrpcpb::BatchGetRequest,
 );

@@ -179,6 +179,7 @@ impl ClientHost {
                 self.history.probe("client_resolved_a_lock");
                 RegionAnswer::ResolveLock(self.attempt(target, it).await?)
             }
+            RegionCall::BatchGet(it) => RegionAnswer::BatchGet(self.attempt(target, it).await?),
             RegionCall::Scan(it) => RegionAnswer::Scan(self.attempt(target, it).await?),
             RegionCall::Commit(it) => RegionAnswer::Commit(self.attempt(target, it).await?),
             RegionCall::BatchRollback(it) => {

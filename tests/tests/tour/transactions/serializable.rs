@@ -89,13 +89,72 @@ fn a_commit_fails_exactly_if_one_of_its_reads_has_changed() {
             let writer = client.serializable().begin_pessimistic().await?;
             writer.get("k050").await?;
             change("k050").await?;
-            writer.get_for_update("k050").await?;
             assert!(matches!(
-                writer.commit().await,
+                writer.get_for_update("k050").await,
                 Err(TransactionError::ReadConflict { .. })
             ));
+            writer.put("k100", "late");
+            assert!(writer.commit().await.is_err_and(|it| it.is_retryable()));
         }
         Ok(())
+    });
+}
+
+#[test]
+fn a_pessimistic_transaction_sees_one_state_even_if_it_fails() {
+    with_cluster(async |_, client| {
+        let client = client.serializable();
+        let set = |pairs: &'static [(&'static str, &'static str)]| {
+            client.transaction(move |it| async move {
+                pairs.iter().for_each(|(key, value)| it.put(*key, *value));
+                Ok(())
+            })
+        };
+        // A lock on a newer value moves the later reads. It repeats the closure only after an earlier one.
+        for (reads_first, runs_expected) in [(false, 1), (true, 2)] {
+            set(&[("k010", "100"), ("k110", "0")]).await?;
+            let runs = Cell::new(0);
+            let refused = client.pessimistic_transaction(async |it| {
+                if reads_first {
+                    it.get("k110").await?;
+                }
+                if runs.replace(runs.get() + 1) == 0 {
+                    set(&[("k010", "0"), ("k110", "100")]).await?;
+                }
+                let checking = it
+                    .get_for_update("k010")
+                    .await
+                    .map_err(TransactionError::abort)?;
+                let seen = format!("{checking:?} {:?}", it.get("k110").await?);
+                Err::<(), _>(TransactionError::abort(seen))
+            });
+            let seen = Box::pin(refused).await.expect_err("it refuses").to_string();
+            assert_eq!(
+                (&*seen, runs.get()),
+                (r#"Some(b"0") Some(b"100")"#, runs_expected)
+            );
+        }
+
+        // An open scan continues in the newer state, and still hides the transaction's own deletes.
+        set(&[
+            ("k020", "old"),
+            ("k021", "old"),
+            ("k022", "old"),
+            ("k024", "old"),
+        ])
+        .await?;
+        let open = client.begin_pessimistic().await?;
+        open.delete("k021");
+        let mut scan = open.scan(Scan::prefix("k02"));
+        assert_eq!(scan.next().await?, Some(("k020".into(), "old".into())));
+        set(&[("k010", "new"), ("k022", "new"), ("k023", "new")]).await?;
+        assert_eq!(open.get_for_update("k010").await?, Some("new".into()));
+        let rest = [("k022", "new"), ("k023", "new"), ("k024", "old")];
+        assert_eq!(
+            scan.collect().await?,
+            rest.map(|it| (it.0.into(), it.1.into()))
+        );
+        open.commit().await.map(drop)
     });
 }
 
