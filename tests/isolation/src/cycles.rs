@@ -3,6 +3,8 @@
 //! Every key is a list of the transactions that appended to it, and a missing key is an empty list. A reader
 //! follows the writer of the last element that it saw, and precedes the writer of the next one. Each
 //! writer is a reader too. A serial order exists exactly if these dependencies have no cycle.
+//!
+//! A serializable transaction that has failed counts as a reader, because its program may act on what it saw.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +13,14 @@ use crate::lists::{DependencyGraph, find_cycle};
 /// The final value of each key.
 pub(crate) type Lists = BTreeMap<String, Vec<u64>>;
 
-/// A transaction that has started its commit.
+/// A transaction that has ended, or has started its commit.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
     pub(crate) reads: Vec<Read>,
     pub(crate) appends: BTreeSet<String>,
     /// The outcome that its client reported, if any.
     pub(crate) is_committed: Option<bool>,
+    pub(crate) is_serializable: bool,
 }
 
 /// The value that a transaction saw in one key.
@@ -56,10 +59,11 @@ pub(crate) fn check(records: &BTreeMap<u64, Record>, lists: &Lists) -> Result<Ve
         if outcomes.len() > 1 {
             return Err(format!("T1: the final lists contradict {id}, {record:?}"));
         }
-        if outcomes.contains(&false) {
+        let has_failed = outcomes.contains(&false);
+        if has_failed && !record.is_serializable {
             continue;
         }
-        committed += 1;
+        committed += u64::from(!has_failed);
         for read in &record.reads {
             let Some(later) = order(&read.key).strip_prefix(&read.list[..]) else {
                 return Err(format!("T1: {id} saw {read:?}, which no commit wrote"));
@@ -106,6 +110,7 @@ mod tests {
             }],
             appends: [appended.into()].into(),
             is_committed: Some(is_committed),
+            is_serializable: true,
         };
         let records = [
             (1, record("b", &[], gaps[0], "a")),
@@ -134,6 +139,34 @@ mod tests {
             crosswise(&[], [true, false], true),
             Ok([false, false, true])
         );
+    }
+
+    #[test]
+    fn a_failed_serializable_transaction_must_have_seen_one_state() {
+        let read = |key: &str, list: &[u64]| Read {
+            key: key.into(),
+            list: list.into(),
+            is_gap: false,
+        };
+        for (saw_in_b, is_serializable, has_cycle) in [
+            (&[1][..], true, false),
+            (&[], true, true),
+            (&[], false, false),
+        ] {
+            let writer = Record {
+                appends: ["a".into(), "b".into()].into(),
+                ..Record::default()
+            };
+            let failed = Record {
+                reads: vec![read("a", &[1]), read("b", saw_in_b)],
+                is_committed: Some(false),
+                is_serializable,
+                ..Record::default()
+            };
+            let lists = [("a".into(), vec![1]), ("b".into(), vec![1])].into();
+            let verdict = check(&[(1, writer), (2, failed)].into(), &lists).expect("no dirty read");
+            assert_eq!((verdict.committed, verdict.cycle.is_some()), (1, has_cycle));
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! A workload that invites write skew and phantoms: transactions get and scan small tables, and append to
 //! other rows. New tables replace the old ones, so that rows keep appearing.
+//!
+//! Some transactions are closures that lock rows between their reads, and then return an error.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,6 +23,20 @@ pub struct Tables {
     records: Mutex<BTreeMap<u64, Record>>,
 }
 
+/// The random calls of one transaction, and their results.
+struct Program {
+    tables: [String; 2],
+    has_scans: bool,
+    random: Prng,
+    record: Record,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Locking {
+    Optimistic,
+    Pessimistic,
+}
+
 impl Tables {
     /// Creates a workload whose keys begin with `prefixes`.
     pub fn new(prefixes: [String; 2], is_serializable: bool) -> Tables {
@@ -36,63 +52,92 @@ impl Tables {
         &'a self,
         client: &'a TransactionClient,
         generation: u64,
-        mut random: Prng,
+        random: Prng,
     ) -> BoxFuture<'a, Result<(), TransactionError>> {
-        Box::pin(async move {
-            // T5 also holds beside transactions without the option. Here those read only what they write.
-            let reads = *random.pick(&[0, 1, 1, 1, 2, 2]).expect("a count");
-            let client = if self.is_serializable && reads > 0 {
-                client.serializable()
-            } else {
-                client.clone()
+        let tables = self
+            .prefixes
+            .each_ref()
+            .map(|it| format!("{it}{generation:06}/"));
+        let mut program = Program {
+            tables,
+            // Write skew needs two gets of each other's rows, so some tables have no scans.
+            has_scans: !generation.is_multiple_of(3),
+            random,
+            record: Record::default(),
+        };
+        if self.is_serializable && program.random.chance(5) {
+            Box::pin(self.refuse(client.serializable(), program))
+        } else {
+            Box::pin(self.append(client, program))
+        }
+    }
+
+    /// Reads some rows, appends to others, and commits.
+    async fn append(
+        &self,
+        client: &TransactionClient,
+        mut program: Program,
+    ) -> Result<(), TransactionError> {
+        // T5 also holds beside transactions without the option. Here those read only what they write.
+        let reads = *program.random.pick(&[0, 1, 1, 1, 2, 2]).expect("a count");
+        program.record.is_serializable = self.is_serializable && reads > 0;
+        let client = if program.record.is_serializable {
+            client.serializable()
+        } else {
+            client.clone()
+        };
+        let locking = if program.random.chance(5) {
+            Locking::Pessimistic
+        } else {
+            Locking::Optimistic
+        };
+        let open = match locking {
+            Locking::Pessimistic => client.begin_pessimistic().await?,
+            Locking::Optimistic => client.begin().await?,
+        };
+        let id = open.timestamp().0;
+        let prepared = program.read_and_append(&open, reads, locking).await;
+        self.records().insert(id, program.record);
+        let result = match prepared {
+            Ok(()) => open.commit().await.map(drop),
+            Err(error) => Err(error),
+        };
+        if !result
+            .as_ref()
+            .is_err_and(TransactionError::is_undetermined)
+        {
+            self.records().entry(id).or_default().is_committed = Some(result.is_ok());
+        }
+        result
+    }
+
+    /// Runs a closure that reads and locks some rows, and then returns its own error.
+    async fn refuse(
+        &self,
+        client: TransactionClient,
+        program: Program,
+    ) -> Result<(), TransactionError> {
+        let run = |open: Transaction| {
+            let mut program = Program {
+                tables: program.tables.clone(),
+                has_scans: program.has_scans,
+                random: program.random.clone(),
+                record: Record {
+                    is_committed: Some(false),
+                    is_serializable: true,
+                    ..Record::default()
+                },
             };
-            let is_pessimistic = random.chance(5);
-            let open = if is_pessimistic {
-                client.begin_pessimistic().await?
-            } else {
-                client.begin().await?
-            };
-            let (id, mut record) = (open.timestamp().0, Record::default());
-            let table = |random: &mut Prng| {
-                format!(
-                    "{}{generation:06}/",
-                    self.prefixes[usize::from(random.chance(4))]
-                )
-            };
-            let row = |random: &mut Prng| format!("{}{}", table(random), random.below(ROWS));
-            for _ in 0..reads {
-                // Write skew needs two gets of each other's rows, so some tables have no scans.
-                if generation.is_multiple_of(3) || random.chance(4) {
-                    let key = row(&mut random);
-                    record.reads.push(read(&key, open.get_ref(&key).await?));
-                } else {
-                    record
-                        .reads
-                        .extend(scan(&open, table(&mut random), &mut random).await?);
-                }
+            async move {
+                let read = program.read_and_lock(&open).await;
+                self.records().insert(open.timestamp().0, program.record);
+                read.and(Err(TransactionError::abort("the program refuses")))
             }
-            record.appends = (0..*random.pick(&[0, 1, 1, 1, 1, 2]).expect("a count"))
-                .map(|_| row(&mut random))
-                .collect();
-            for key in &record.appends {
-                let before = if is_pessimistic {
-                    open.get_for_update_ref(key).await?
-                } else {
-                    open.get_ref(key).await?
-                };
-                open.put_ref(key, lists::append(before.as_ref().map(text), id));
-                record.reads.push(read(key, before));
-            }
-            self.records().insert(id, record);
-            let result = open.commit().await;
-            if !result
-                .as_ref()
-                .is_err_and(TransactionError::is_undetermined)
-            {
-                self.records().entry(id).or_default().is_committed = Some(result.is_ok());
-            }
-            result.map(drop)
-        })
+        };
+        match client.pessimistic_transaction(run).await {
+            Err(TransactionError::Aborted(_)) => Ok(()),
+            result => result,
+        }
     }
 
     /// Reads all tables after the last transaction, and checks the history. The inner error is a violation.
@@ -128,34 +173,106 @@ impl Tables {
     }
 }
 
-/// Scans a table in either direction, and sometimes stops early.
-async fn scan(
-    open: &Transaction,
-    table: String,
-    random: &mut Prng,
-) -> Result<Vec<Read>, TransactionError> {
-    let (mut scan, mut rows) = (Scan::prefix(table.clone()), Vec::from_iter(0..ROWS));
-    if random.chance(3) {
-        scan = scan.reverse();
-        rows.reverse();
+impl Program {
+    async fn read_and_append(
+        &mut self,
+        open: &Transaction,
+        reads: u32,
+        locking: Locking,
+    ) -> Result<(), TransactionError> {
+        for _ in 0..reads {
+            self.read(open, Locking::Optimistic).await?;
+        }
+        let count = *self.random.pick(&[0, 1, 1, 1, 2, 2]).expect("a count");
+        self.record.appends = (0..count).map(|_| self.row()).collect();
+        for key in self.record.appends.clone() {
+            let before = self.get(open, &key, locking).await?;
+            open.put_ref(
+                key,
+                lists::append(before.as_ref().map(text), open.timestamp().0),
+            );
+        }
+        Ok(())
     }
-    let (mut pairs, mut reads) = (open.scan(scan), Vec::new());
-    let mut next = pairs.next().await?;
-    for key in rows.into_iter().map(|row| format!("{table}{row}")) {
-        let value = next.take_if(|it| it.0 == key).map(|it| it.1);
-        let is_gap = value.is_none();
-        reads.push(Read {
-            is_gap,
-            ..read(&key, value)
-        });
-        if !is_gap {
-            if random.chance(4) {
+
+    async fn read_and_lock(&mut self, open: &Transaction) -> Result<(), TransactionError> {
+        for _ in 0..3 {
+            if self.random.chance(2) {
+                let key = self.row();
+                self.get(open, &key, Locking::Pessimistic).await?;
+            } else {
+                self.read(open, Locking::Pessimistic).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gets a row or scans a table.
+    async fn read(&mut self, open: &Transaction, locking: Locking) -> Result<(), TransactionError> {
+        if self.has_scans && !self.random.chance(4) {
+            return self.scan(open, locking).await;
+        }
+        let key = self.row();
+        self.get(open, &key, Locking::Optimistic).await.map(drop)
+    }
+
+    async fn get(
+        &mut self,
+        open: &Transaction,
+        key: &str,
+        locking: Locking,
+    ) -> Result<Option<Bytes>, TransactionError> {
+        let value = match locking {
+            Locking::Pessimistic => open.get_for_update_ref(key).await?,
+            Locking::Optimistic => open.get_ref(key).await?,
+        };
+        self.record.reads.push(read(key, value.clone()));
+        Ok(value)
+    }
+
+    /// Scans a table in either direction, and sometimes stops early. A pessimistic scan locks rows on its way.
+    async fn scan(&mut self, open: &Transaction, locking: Locking) -> Result<(), TransactionError> {
+        let table = self.table();
+        let (mut scan, mut rows) = (Scan::prefix(table.clone()), Vec::from_iter(0..ROWS));
+        if self.random.chance(3) {
+            scan = scan.reverse();
+            rows.reverse();
+        }
+        let mut pairs = open.scan(scan);
+        if locking == Locking::Pessimistic && self.random.chance(2) {
+            let key = self.row();
+            self.get(open, &key, locking).await?;
+        }
+        let mut next = pairs.next().await?;
+        for key in rows.into_iter().map(|row| format!("{table}{row}")) {
+            let value = next.take_if(|it| it.0 == key).map(|it| it.1);
+            let is_gap = value.is_none();
+            self.record.reads.push(Read {
+                is_gap,
+                ..read(&key, value)
+            });
+            if is_gap {
+                continue;
+            }
+            if self.random.chance(4) {
                 break;
+            }
+            if locking == Locking::Pessimistic {
+                let key = self.row();
+                self.get(open, &key, locking).await?;
             }
             next = pairs.next().await?;
         }
+        Ok(())
     }
-    Ok(reads)
+
+    fn table(&mut self) -> String {
+        self.tables[usize::from(self.random.chance(4))].clone()
+    }
+
+    fn row(&mut self) -> String {
+        format!("{}{}", self.table(), self.random.below(ROWS))
+    }
 }
 
 fn read(key: &str, value: Option<Bytes>) -> Read {
