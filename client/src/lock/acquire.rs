@@ -23,6 +23,7 @@ use super::key::{Entry, LockKey};
 use super::lease::Lease;
 use super::record::Record;
 use super::{Lock, LockError, LockOptions, Token};
+use crate::retry::Access;
 use crate::{Error, RawClient};
 
 /// The valid TTLs. A shorter one would not outlast an election.
@@ -177,7 +178,13 @@ impl Acquisition {
         let sent_at = client.driver.uptime();
         let (is_stored, entry) = self
             .key
-            .put(when, record.encode(), self.ttl, client.deadline())
+            .put(
+                when,
+                record.encode(),
+                self.ttl,
+                Access::Write,
+                client.deadline(),
+            )
             .await?;
         entry
             .filter(|_| is_stored)
@@ -198,6 +205,7 @@ impl Acquisition {
             When::IfAbsent,
             self.claim.encode(),
             self.ttl,
+            Access::Write,
             self.key.client.deadline(),
         );
         Ok(claimed.await?.1)

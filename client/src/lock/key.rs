@@ -53,6 +53,7 @@ impl LockKey {
         when: When,
         payload: Bytes,
         ttl: Duration,
+        access: Access,
         deadline: Duration,
     ) -> Result<(bool, Option<Entry>), LockError> {
         let expiry = NextExpiry::After(ttl.as_millis() as u64);
@@ -60,10 +61,7 @@ impl LockKey {
             self.step(when, Change::Put { payload, expiry }),
             read_step(self.name.clone()),
         ];
-        let [put, read] = self
-            .client
-            .execute_all(steps, Access::Write, deadline)
-            .await?;
+        let [put, read] = self.client.execute_all(steps, access, deadline).await?;
         Ok((put.done, self.entry(read)?))
     }
 

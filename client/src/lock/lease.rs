@@ -1,5 +1,6 @@
 //! The time for which a holder relies on its lock, and the renewals that extend it.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -12,12 +13,16 @@ use tinykv_mutants::{Mutant, planted};
 use super::key::LockKey;
 use super::{LockError, Token};
 use crate::Error;
+use crate::retry::Access;
+use crate::routing::Point;
 
 /// The lease lasts for this part of the TTL (K13). The rest allows for clock drift, and for the program to
 /// stop its work.
 const LEASE_PERCENT: u32 = 70;
 /// A renewal is due after this part of the TTL.
 const RENEWAL_PERCENT: u32 = 25;
+/// The interval at which a holder looks up the replicas of its region.
+const REPLICAS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that a lock's handle and its task share.
 #[derive(Debug)]
@@ -81,6 +86,7 @@ impl Lease {
             biased;
             () = handle.cancellation() => {}
             () = self.renew_until_lost() => handle.cancellation().await,
+            never = self.follow_replicas() => match never {},
         }
         let _otherwise_it_expires = self.release().await;
     }
@@ -116,6 +122,15 @@ impl Lease {
         }
     }
 
+    /// Keeps the client's list of the region's replicas current, for the day when placement is lost too.
+    async fn follow_replicas(&self) -> Infallible {
+        let (driver, point) = (&self.key.client.driver, Point::At(self.key.name.clone()));
+        loop {
+            driver.sleep_until(driver.now() + REPLICAS_INTERVAL).await;
+            Box::pin(driver.refresh_replicas(&point)).await;
+        }
+    }
+
     /// Returns whether the lease was extended.
     async fn renew(&self) -> Result<bool, LockError> {
         let (driver, value) = (&self.key.client.driver, self.stored().payload);
@@ -125,7 +140,9 @@ impl Lease {
             When::IfIs(value.clone())
         };
         let (sent_at, deadline) = (driver.uptime(), driver.now() + self.time_left());
-        let (true, Some(entry)) = self.key.put(when, value, self.ttl, deadline).await? else {
+        // A renewal is safe to resend, so it leaves a silent store as early as a read does.
+        let renewed = self.key.put(when, value, self.ttl, Access::Read, deadline);
+        let (true, Some(entry)) = renewed.await? else {
             return Ok(false);
         };
         let (mut renewal, now) = (self.renewal.lock(), driver.uptime());

@@ -5,6 +5,7 @@
 //! outcome is `ok`, `definitely_not` or `undetermined`, and is absent if the caller cancelled the
 //! call. Each failed attempt is an event in the span. Keys and values are never recorded.
 
+mod lookups;
 mod nearest;
 
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ use super::clock::{Clock, LIMIT_MAX, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
 use super::feed::FeedPools;
-use super::lookup::{self, Located};
+use super::lookup;
 use super::messages::Messages;
 use super::rpc::Rpc;
 use super::silence::CHECK_INTERVAL;
@@ -34,12 +35,13 @@ use super::timestamps::Timestamps;
 use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, CallError, Link, PlacementRequest};
-use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
+use crate::retry::{Access, Backoff, Call, Failure, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{InProcess, RouteFallback};
 use crate::routing::nearest::{Distances, ReadFrom};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
 use crate::simulation::Host;
 use crate::wire;
+use lookups::Addresses;
 
 /// Time to wait for placement before using the fallback. Longer than a placement failover.
 pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
@@ -47,16 +49,13 @@ pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 /// The wait between the attempts of a request to placement.
 pub(super) const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A look-up at placement. Look-ups are rare and their futures large, so they are boxed.
-type Lookup<'a, T> = BoxFuture<'a, Result<T, LookupFailure>>;
-
 /// The state shared by all calls of a client.
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) clock: Clock,
     pub(super) connections: Arc<Connections>,
     pub(super) feed_pools: FeedPools,
-    pub(crate) placement: Link,
+    pub(crate) placement: Arc<Link>,
     pub(crate) timestamps: Timestamps,
     /// The view of region bounds that matches this client's keys.
     key_view: KeyView,
@@ -66,8 +65,7 @@ pub(crate) struct Driver {
     pub(super) own: Option<InProcess>,
     routes: Mutex<Routes>,
     distances: Mutex<Distances>,
-    /// The last address that placement gave for each store, for when it does not answer.
-    addresses: Mutex<BTreeMap<StoreId, String>>,
+    addresses: Arc<Addresses>,
     /// The times of recent look-ups for [`Driver::has_other_leader`].
     leader_checks: Mutex<BTreeMap<RegionId, Duration>>,
     /// Generates the seeds of calls.
@@ -106,10 +104,10 @@ impl Driver {
         }
         Driver {
             clock,
-            placement: placement.with_key_view(match key_view {
+            placement: Arc::new(placement.with_key_view(match key_view {
                 KeyView::Encoded => KEY_VIEW_ENCODED,
                 KeyView::Raw | KeyView::Stored => KEY_VIEW_RAW,
-            }),
+            })),
             key_view,
             timestamps: Timestamps::default(),
             connections,
@@ -118,7 +116,7 @@ impl Driver {
             fallback,
             routes: Mutex::new(Routes::new()),
             distances: Mutex::default(),
-            addresses: Mutex::default(),
+            addresses: Arc::default(),
             leader_checks: Mutex::default(),
             seeds: Mutex::new(Random::new(random_seed())),
             host: None,
@@ -294,6 +292,9 @@ impl Driver {
                         self.distances
                             .lock()
                             .on_silence(target.peer.store, self.now());
+                    }
+                    if let Failure::EpochNotMatch { current } = &failure {
+                        current.iter().for_each(|it| self.learn_addresses(it));
                     }
                     now = self.now();
                     call.on_failure(&mut self.routes.lock(), &failure, now);
@@ -473,6 +474,11 @@ impl Driver {
                 Step::GiveUp(error) => return Err(error),
                 Step::Wait { until } => self.sleep_until(until).await,
                 Step::Locate { point, timeout } => {
+                    let timeout = if self.has_route(&point) {
+                        timeout.min(self.lookup_patience(call))
+                    } else {
+                        timeout
+                    };
                     let located = self.look_up(&point, timeout).await;
                     if located.is_err()
                         && let Some(reason) = self.permanent_failure()
@@ -488,6 +494,11 @@ impl Driver {
                     call.on_located(&mut self.routes.lock(), located, self.now());
                 }
                 Step::FindStore { store, timeout } => {
+                    let timeout = if self.addresses.has(store) {
+                        timeout.min(self.lookup_patience(call))
+                    } else {
+                        timeout
+                    };
                     let found = self.find_store(store, timeout).await;
                     if found.is_err()
                         && let Some(reason) = self.permanent_failure()
@@ -511,59 +522,5 @@ impl Driver {
                 .denial()
                 .map(|message| Reason::Refused { message })
         })
-    }
-
-    fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Located> {
-        if let Some(host) = &self.host {
-            return Box::pin(async move {
-                tokio::select! {
-                    biased;
-                    located = host.locate(point) => located.map(Located::from),
-                    () = host.sleep_until(host.now() + timeout) => Err(LookupFailure::Unreachable {
-                        cause: "no answer in time".to_owned(),
-                    }),
-                }
-            });
-        }
-        let deadline = self.lookup_deadline(timeout);
-        Box::pin(async move {
-            let located = lookup::locate(&self.placement, self.key_view, point, deadline).await;
-            located.or_else(|failure| match (failure, &self.fallback) {
-                (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
-                (failure, Some(known)) => known.route(point).map(Located::from).ok_or(failure),
-            })
-        })
-    }
-
-    fn find_store(&self, store: StoreId, timeout: Duration) -> Lookup<'_, String> {
-        if self.host.is_some() {
-            // The simulator delivers by the store's id.
-            return Box::pin(async move { Ok(store.to_string()) });
-        }
-        let deadline = self.lookup_deadline(timeout);
-        Box::pin(async move {
-            let found = lookup::store_address(&self.placement, store, deadline).await;
-            match found {
-                Ok(address) => {
-                    self.addresses.lock().insert(store, address.clone());
-                    Ok(address)
-                }
-                Err(failure @ LookupFailure::Unknown { .. }) => Err(failure),
-                Err(failure) => {
-                    let local = self.fallback.as_ref().and_then(|it| it.address(store));
-                    local
-                        .or_else(|| self.addresses.lock().get(&store).cloned())
-                        .ok_or(failure)
-                }
-            }
-        })
-    }
-
-    fn lookup_deadline(&self, timeout: Duration) -> Duration {
-        let timeout = match self.fallback {
-            Some(_) => timeout.min(FALLBACK_DELAY),
-            None => timeout,
-        };
-        self.now() + timeout
     }
 }
