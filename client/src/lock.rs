@@ -22,8 +22,10 @@
 //!
 //! # Limits
 //!
-//! * Waiters poll at least five times a second, and are not served in order. A lock is neither shared nor
-//!   reentrant.
+//! * Waiters poll at least five times a second. One that has seen the lock change hands reserves it, and the
+//!   longest wait wins. The reservation is the lock's key with the suffix `\0next`; a dead waiter's lasts
+//!   for two seconds.
+//! * A lock is neither shared nor reentrant.
 //! * An outage shorter than 0.45 TTL loses no lock. Without placement, locks are renewed but not acquired.
 //! * A region's new leader may have a clock that is ahead, so a lock can end early. Fencing still holds.
 //! * Fenced writes to other regions take turns on the lock's key. Keep a busy lock beside its data.
@@ -37,6 +39,7 @@ mod holder;
 mod key;
 mod lease;
 mod record;
+mod reservation;
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Acquires a lock in three steps:
 //!
-//! 1. Store a claim if the key is absent.
+//! 1. Store a claim if the key is absent, and no earlier waiter has the [`Reservation`].
 //! 2. Get a timestamp from placement. It is the token.
 //! 3. Replace the claim with the same record and the token.
 //!
@@ -22,6 +22,7 @@ use tinykv_mutants::{Mutant, planted};
 use super::key::{Entry, LockKey};
 use super::lease::Lease;
 use super::record::Record;
+use super::reservation::Reservation;
 use super::{Lock, LockError, LockOptions, Token};
 use crate::retry::Access;
 use crate::{Error, RawClient};
@@ -42,6 +43,11 @@ struct Acquisition {
     wait_until: Duration,
     /// Whether a store has answered, or may have stored a claim.
     has_reached_key: bool,
+    reservation: Reservation,
+    /// The other owner that the key had last.
+    holder: Option<u64>,
+    /// Whether the key has had several other owners.
+    is_passed_over: bool,
 }
 
 /// Starts the task that acquires, renews and releases a lock. A cancelled caller interrupts no step, so it
@@ -64,20 +70,25 @@ pub(super) fn start(
             "a lock's label must not be longer than 64 KiB",
         ));
     }
+    let key = LockKey {
+        client: client.clone(),
+        name,
+    };
+    let owner = driver.random();
     let acquisition = Acquisition {
-        key: LockKey {
-            client: client.clone(),
-            name,
-        },
+        reservation: Reservation::new(&key, ttl, owner),
+        key,
         ttl,
         claim: Record {
-            owner: driver.random(),
+            owner,
             attempt: 0,
             token: None,
             label,
         },
         wait_until: driver.now().saturating_add(wait),
         has_reached_key: false,
+        holder: None,
+        is_passed_over: false,
     };
     let (reply, result) = oneshot::channel();
     driver.spawn_detached(Box::pin(acquisition.run(reply)));
@@ -86,7 +97,9 @@ pub(super) fn start(
 
 impl Acquisition {
     async fn run(mut self, reply: Reply) {
-        match Box::pin(self.acquire(&reply)).await {
+        let acquired = Box::pin(self.acquire(&reply)).await;
+        Box::pin(self.reservation.remove()).await;
+        match acquired {
             Ok(lease) => {
                 let (lease, (handle, _renewals)) = (Arc::new(lease), oneshot::channel());
                 let lock = Lock {
@@ -120,6 +133,7 @@ impl Acquisition {
             self.wait_until.max(self.key.client.deadline()),
         );
         loop {
+            let earlier_holder = self.holder;
             let error = match self.attempt().await {
                 Ok(lease) => return Ok(lease),
                 Err(error) => error,
@@ -133,6 +147,16 @@ impl Acquisition {
             };
             if driver.now() >= end {
                 return Err(error);
+            }
+            let has_changed_hands = earlier_holder.is_some_and(|it| Some(it) != self.holder);
+            self.is_passed_over |= has_changed_hands;
+            if self.is_passed_over && matches!(error, LockError::Held { .. }) {
+                // The next poll repeats a reservation that has failed.
+                let is_next = matches!(self.reservation.take().await, Ok(true));
+                // The lock stays free until this waiter polls, and short jobs may be about to end.
+                if is_next && has_changed_hands {
+                    backoff = driver.backoff();
+                }
             }
             driver
                 .sleep_until(end.min(driver.now() + backoff.next_wait()))
@@ -159,6 +183,7 @@ impl Acquisition {
             return Err(LockError::Lost { key });
         };
         if record.owner != self.claim.owner {
+            self.holder = Some(record.owner);
             return Err(LockError::Held {
                 key,
                 label: record.label,
@@ -199,6 +224,16 @@ impl Acquisition {
             && let Some(entry) = self.key.read().await?
         {
             return Ok(Some(entry));
+        }
+        if self.reservation.is_taken().await? {
+            self.has_reached_key = true;
+            // If the lock is free, it is about to pass to that waiter.
+            let entry = self.key.read().await?;
+            self.is_passed_over |= entry.is_none();
+            return entry.map(Some).ok_or_else(|| LockError::Held {
+                key: self.key.name.clone(),
+                label: String::new(),
+            });
         }
         self.claim.attempt += u64::from(!planted(Mutant::ClaimReused));
         let claimed = self.key.put(

@@ -4,14 +4,15 @@ use bytes::Bytes;
 
 use super::Token;
 
-/// A held lock, or a claim to it.
+/// A held lock, a claim to it, or its [reservation](super::reservation).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     /// A random number that identifies one call of `lock`.
     pub(super) owner: u64,
     /// The number of the owner's claim. No claim is sent twice, so none returns after it has expired.
+    /// In a reservation, the time for which the owner has waited, in milliseconds.
     pub(super) attempt: u64,
-    /// `None` in a claim, where it is stored as 0.
+    /// `None` in a claim or a reservation, where it is stored as 0.
     pub(super) token: Option<Token>,
     pub(super) label: String,
 }

@@ -107,7 +107,10 @@ impl LockHost {
                 let list = steps_of(it);
                 (
                     !list.only_reads(),
-                    list.steps.iter().any(|it| it.key != self.key),
+                    // The key of the lock's reservation begins with the lock's.
+                    list.steps
+                        .iter()
+                        .any(|it| !it.key.starts_with(self.key.as_bytes())),
                 )
             }
             Asked::Together(_) => (true, true),
