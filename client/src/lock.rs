@@ -35,6 +35,7 @@
 //! * After a restore to another cluster, tokens rise only if its clock is past the old cluster's.
 
 mod acquire;
+mod dropped;
 mod holder;
 mod key;
 mod lease;
@@ -54,6 +55,7 @@ use tinykv_mutants::{Mutant, planted};
 use crate::{Error, Expect, RawClient, WriteBatch};
 use lease::Lease;
 
+pub(crate) use dropped::DroppedLocks;
 pub use holder::{Holder, Holders};
 
 /// The interval at which [`Lock::lost`] reads the clock, because timers do not count suspension.
@@ -74,7 +76,8 @@ pub struct LockOptions {
 
 /// A held lock. A task renews it every quarter of its TTL, so the runtime must not be blocked.
 ///
-/// Dropping it releases the lock in the background. If the program exits first, the lock expires.
+/// Dropping it releases the lock in the background, but before this client locks the key again. If the program
+/// exits first, the lock expires.
 #[derive(Debug)]
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
@@ -152,8 +155,7 @@ impl RawClient {
         key: impl Into<Bytes>,
         options: LockOptions,
     ) -> Result<Lock, LockError> {
-        let acquired = acquire::start(self, key.into(), options)?.await;
-        acquired.unwrap_or_else(|_| Err(Error::bad_request("the runtime has stopped").into()))
+        acquire::lock(self, key.into(), options).await
     }
 
     /// Like [`RawClient::lock`], but returns `None` instead of waiting for another holder.
@@ -227,6 +229,12 @@ impl Lock {
 
     pub(crate) async fn release_once(&self) -> Result<(), LockError> {
         Ok(self.lease.release().await?)
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.lease.on_dropped();
     }
 }
 

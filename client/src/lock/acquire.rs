@@ -11,11 +11,13 @@
 //! no special case, and a late claim of the same call is used rather than awaited.
 
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
+use parking_lot::Mutex;
 use tinykv_command::steps::When;
 use tinykv_mutants::{Mutant, planted};
 
@@ -31,7 +33,14 @@ use crate::{Error, RawClient};
 const TTLS: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(366 * 86_400);
 const LABEL_BYTES_MAX: usize = 64 << 10;
 
-type Reply = oneshot::Sender<Result<Lock, LockError>>;
+/// The time for which an acquired lock first waits for its caller to be polled.
+const OFFER_TIME_FIRST: Duration = Duration::from_millis(500);
+
+/// An acquired lock on its way to the caller. The task takes it back if the caller is not polled, because
+/// other callers would wait for it without end (K14).
+type Offer = Arc<Mutex<Option<Lock>>>;
+
+type Reply = oneshot::Sender<Result<Offer, LockError>>;
 
 /// One call of `lock`.
 struct Acquisition {
@@ -50,13 +59,34 @@ struct Acquisition {
     is_passed_over: bool,
 }
 
+/// Makes one call of `lock`.
+pub(super) async fn lock(
+    client: &RawClient,
+    name: Bytes,
+    mut options: LockOptions,
+) -> Result<Lock, LockError> {
+    let wait_until = client.driver.now().saturating_add(options.wait);
+    let mut offer_time = OFFER_TIME_FIRST;
+    loop {
+        let offered = start(client, name.clone(), options.clone(), offer_time)?.await;
+        let offer = offered.map_err(|_| Error::bad_request("the runtime has stopped"))??;
+        if let Some(lock) = offer.lock().take() {
+            return Ok(lock);
+        }
+        // The time doubles, so that even a caller that is always slow gets the lock.
+        offer_time *= 2;
+        options.wait = wait_until.saturating_sub(client.driver.now());
+    }
+}
+
 /// Starts the task that acquires, renews and releases a lock. A cancelled caller interrupts no step, so it
 /// leaves no claim behind.
-pub(super) fn start(
+fn start(
     client: &RawClient,
     name: Bytes,
     options: LockOptions,
-) -> Result<oneshot::Receiver<Result<Lock, LockError>>, Error> {
+    offer_time: Duration,
+) -> Result<oneshot::Receiver<Result<Offer, LockError>>, Error> {
     let (driver, LockOptions { ttl, label, wait }) = (&client.driver, options);
     tinykv_keys::check_key(&name)?;
     // A simulated run lasts only a few seconds.
@@ -91,25 +121,16 @@ pub(super) fn start(
         is_passed_over: false,
     };
     let (reply, result) = oneshot::channel();
-    driver.spawn_detached(Box::pin(acquisition.run(reply)));
+    driver.spawn_detached(Box::pin(acquisition.run(reply, offer_time)));
     Ok(result)
 }
 
 impl Acquisition {
-    async fn run(mut self, reply: Reply) {
+    async fn run(mut self, reply: Reply, offer_time: Duration) {
         let acquired = Box::pin(self.acquire(&reply)).await;
         Box::pin(self.reservation.remove()).await;
         match acquired {
-            Ok(lease) => {
-                let (lease, (handle, _renewals)) = (Arc::new(lease), oneshot::channel());
-                let lock = Lock {
-                    lease: Arc::clone(&lease),
-                    _renewals,
-                };
-                // If the caller has left, this drops the lock.
-                drop(reply.send(Ok(lock)));
-                lease.keep(handle).await;
-            }
+            Ok(lease) => Box::pin(hold(lease, reply, offer_time)).await,
             Err(error) => {
                 let may_own_key = self.has_reached_key && !matches!(error, LockError::Held { .. });
                 let _the_caller_may_have_left = reply.send(Err(error));
@@ -128,6 +149,9 @@ impl Acquisition {
 
     async fn acquire(&mut self, reply: &Reply) -> Result<Lease, LockError> {
         let driver = Arc::clone(&self.key.client.driver);
+        if let Some(value) = driver.dropped_locks.get(&self.key.name) {
+            self.key.remove(value, self.key.client.deadline()).await?;
+        }
         let (mut backoff, retry_until) = (
             driver.backoff(),
             self.wait_until.max(self.key.client.deadline()),
@@ -250,4 +274,24 @@ impl Acquisition {
         let client = &self.key.client;
         Ok(Token(client.driver.timestamp(client.deadline()).await?.0))
     }
+}
+
+/// Offers a lock to its caller, and keeps it until its handle is dropped.
+async fn hold(lease: Lease, reply: Reply, offer_time: Duration) {
+    let (lease, (handle, _renewals)) = (Arc::new(lease), oneshot::channel());
+    let offer = Arc::new(Mutex::new(Some(Lock {
+        lease: Arc::clone(&lease),
+        _renewals,
+    })));
+    let (offered, driver) = (Arc::downgrade(&offer), &lease.key.client.driver);
+    // If the caller has left, this drops the lock.
+    drop(reply.send(Ok(offer)));
+    let mut kept = pin!(lease.keep(handle));
+    tokio::select! {
+        biased;
+        () = &mut kept => return,
+        () = driver.sleep_until(driver.now() + offer_time) => {}
+    }
+    drop(offered.upgrade().and_then(|it| it.lock().take()));
+    kept.await;
 }

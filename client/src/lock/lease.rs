@@ -89,6 +89,16 @@ impl Lease {
             never = self.follow_replicas() => match never {},
         }
         let _otherwise_it_expires = self.release().await;
+        let dropped = &self.key.client.driver.dropped_locks;
+        dropped.remove(&self.key.name, &self.stored().payload);
+    }
+
+    /// Records that the handle is being dropped. [`Lease::keep`] notices that afterwards.
+    pub(super) fn on_dropped(&self) {
+        if !self.is_released.load(Ordering::Relaxed) {
+            let dropped = &self.key.client.driver.dropped_locks;
+            dropped.insert(self.key.name.clone(), self.stored().payload);
+        }
     }
 
     pub(super) async fn release(&self) -> Result<(), Error> {

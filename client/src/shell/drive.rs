@@ -34,6 +34,7 @@ use super::silence::CHECK_INTERVAL;
 use super::timestamps::Timestamps;
 use crate::address::Address;
 use crate::error::{Error, Reason};
+use crate::lock::DroppedLocks;
 use crate::placement::{self, CallError, Link, PlacementRequest};
 use crate::retry::{Access, Backoff, Call, Failure, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{InProcess, RouteFallback};
@@ -57,6 +58,7 @@ pub(crate) struct Driver {
     pub(super) feed_pools: FeedPools,
     pub(crate) placement: Arc<Link>,
     pub(crate) timestamps: Timestamps,
+    pub(crate) dropped_locks: DroppedLocks,
     /// The view of region bounds that matches this client's keys.
     key_view: KeyView,
     /// Used when placement does not answer.
@@ -110,6 +112,7 @@ impl Driver {
             })),
             key_view,
             timestamps: Timestamps::default(),
+            dropped_locks: DroppedLocks::default(),
             connections,
             feed_pools: FeedPools::default(),
             own: fallback.as_deref().and_then(InProcess::of),
