@@ -197,6 +197,12 @@ impl Error {
         self.attempts()
     }
 
+    /// Returns the cause without the list of attempts.
+    pub(crate) fn summary(&self) -> String {
+        let text = self.to_string();
+        text.lines().next().unwrap_or_default().to_owned()
+    }
+
     /// Returns whether the same call may succeed later.
     pub(crate) fn is_outage(&self) -> bool {
         let Error::DefinitelyNot { reason, .. } = self else {

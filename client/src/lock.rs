@@ -98,7 +98,7 @@ pub enum LockError {
         /// The holder's label.
         label: String,
     },
-    /// The lock may belong to another program by now. Nothing was written.
+    /// The lock may belong to another program by now. Nothing was written. [`Lock::loss`] has the cause.
     #[error("the lock `{}` was lost", key.escape_ascii())]
     Lost {
         /// The lock's key.
@@ -113,6 +113,18 @@ pub enum LockError {
     /// A call failed.
     #[error(transparent)]
     Call(#[from] Error),
+}
+
+/// The reason a lock was lost.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Loss {
+    /// Renewals failed until the time was up. This is the last one's error.
+    RenewalFailed(Error),
+    /// No renewal was sent or received in time, because the program was paused or its runtime was blocked.
+    Stalled,
+    /// The key has expired, or another program has changed it.
+    KeyChanged,
 }
 
 impl LockOptions {
@@ -203,6 +215,16 @@ impl Lock {
         Err(LockError::Lost { key })
     }
 
+    /// Returns the time until the lock counts as [lost](Lock::lost), unless it is renewed.
+    pub fn time_left(&self) -> Duration {
+        self.lease.time_left()
+    }
+
+    /// Returns the cause if the lock may have been lost.
+    pub fn loss(&self) -> Option<Loss> {
+        self.lease.loss()
+    }
+
     /// Returns whether the lock may have been lost. It is then never renewed again.
     pub fn is_lost(&self) -> bool {
         self.lease.time_left().is_zero()
@@ -241,6 +263,18 @@ impl Drop for Lock {
 impl Default for LockOptions {
     fn default() -> LockOptions {
         LockOptions::new()
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Loss::RenewalFailed(error) => write!(f, "it could not be renewed: {}", error.summary()),
+            Loss::Stalled => f.write_str("the program was paused or blocked, and did not renew it"),
+            Loss::KeyChanged => {
+                f.write_str("its key has expired, or was changed by another program")
+            }
+        }
     }
 }
 

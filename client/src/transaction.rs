@@ -40,6 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tracing::debug;
 
 use crate::simulation::Host;
 use crate::watch::Source;
@@ -191,7 +192,7 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Optimistic, body, Transaction::is_conflict)
+        self.run(Mode::Optimistic, body, Transaction::retry_cause)
             .await
     }
 
@@ -204,7 +205,7 @@ impl TransactionClient {
     where
         F: Future<Output = Result<T, TransactionError>>,
     {
-        self.run(Mode::Pessimistic, body, Transaction::is_conflict)
+        self.run(Mode::Pessimistic, body, Transaction::retry_cause)
             .await
     }
 
@@ -215,7 +216,7 @@ impl TransactionClient {
         E: From<TransactionError>,
         F: Future<Output = Result<T, E>>,
     {
-        self.run(Mode::Optimistic, body, |it, _| it.has_conflict())
+        self.run(Mode::Optimistic, body, |it, _| it.conflict())
             .await
     }
 
@@ -228,7 +229,7 @@ impl TransactionClient {
         E: From<TransactionError>,
         F: Future<Output = Result<T, E>>,
     {
-        self.run(Mode::Pessimistic, body, |it, _| it.has_conflict())
+        self.run(Mode::Pessimistic, body, |it, _| it.conflict())
             .await
     }
 
@@ -236,7 +237,7 @@ impl TransactionClient {
         &self,
         mode: Mode,
         mut body: impl FnMut(Transaction) -> F,
-        is_conflict: fn(&Transaction, &E) -> bool,
+        retry_cause: fn(&Transaction, &E) -> Option<&'static str>,
     ) -> Result<T, E>
     where
         E: From<TransactionError>,
@@ -245,24 +246,30 @@ impl TransactionClient {
         let mut next_retry = self.retry_times();
         loop {
             let transaction = self.open(mode).await?;
-            let (is_conflict, error) = match body(transaction.share()).await {
+            let (cause, error) = match body(transaction.share()).await {
                 Ok(value) => match transaction.finish().await {
                     Ok(_) => return Ok(value),
-                    Err(error) => (error.is_retryable(), error.into()),
+                    Err(error) => (error.retry_cause(), error.into()),
                 },
-                Err(error) => (is_conflict(&transaction, &error), error),
+                Err(error) => (retry_cause(&transaction, &error), error),
             };
             drop(transaction);
-            let time = next_retry().filter(|_| is_conflict).ok_or(error)?;
+            let time = cause.and_then(&mut next_retry).ok_or(error)?;
             self.sleep_until(time).await;
         }
     }
 
-    /// Returns a function that gives the time of each retry, or `None` if that is past the deadline.
-    pub(crate) fn retry_times(&self) -> impl FnMut() -> Option<Duration> {
+    /// Returns a function that takes the cause of each retry, traces it, and returns its time. It returns
+    /// `None` if that is past the deadline.
+    pub(crate) fn retry_times(&self) -> impl FnMut(&'static str) -> Option<Duration> {
         let driver = &self.cluster.driver;
         let (deadline, mut backoff) = (self.cluster.deadline(), driver.backoff());
-        move || Some(driver.now() + backoff.next_wait()).filter(|it| *it < deadline)
+        let mut runs = 0_u64;
+        move |cause| {
+            runs += 1;
+            let time = Some(driver.now() + backoff.next_wait()).filter(|it| *it < deadline);
+            time.inspect(|_| debug!(cause, runs, "a transaction is retried"))
+        }
     }
 
     pub(crate) async fn sleep_until(&self, time: Duration) {

@@ -90,6 +90,16 @@ impl Lock {
         self.lock.is_lost()
     }
 
+    /// See [`lock::Lock::time_left`].
+    pub fn time_left(&self) -> Duration {
+        self.lock.time_left()
+    }
+
+    /// See [`lock::Lock::loss`].
+    pub fn loss(&self) -> Option<lock::Loss> {
+        self.lock.loss()
+    }
+
     /// See [`lock::Lock::lost`].
     #[inline]
     pub fn lost(&self) {

@@ -67,7 +67,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
-        self.run(Mode::Optimistic, body, crate::Transaction::is_conflict)
+        self.run(Mode::Optimistic, body, crate::Transaction::retry_cause)
     }
 
     /// See [`crate::TransactionClient::pessimistic_transaction`].
@@ -75,7 +75,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, TransactionError>,
     ) -> Result<T, TransactionError> {
-        self.run(Mode::Pessimistic, body, crate::Transaction::is_conflict)
+        self.run(Mode::Pessimistic, body, crate::Transaction::retry_cause)
     }
 
     /// See [`crate::TransactionClient::try_transaction`].
@@ -83,7 +83,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.run(Mode::Optimistic, body, |it, _| it.has_conflict())
+        self.run(Mode::Optimistic, body, |it, _| it.conflict())
     }
 
     /// See [`crate::TransactionClient::try_pessimistic_transaction`].
@@ -91,7 +91,7 @@ impl TransactionClient {
         &self,
         body: impl FnMut(&Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.run(Mode::Pessimistic, body, |it, _| it.has_conflict())
+        self.run(Mode::Pessimistic, body, |it, _| it.conflict())
     }
 
     /// See [`crate::TransactionClient::begin`].
@@ -177,24 +177,24 @@ impl TransactionClient {
         &self,
         mode: Mode,
         mut body: impl FnMut(&Transaction) -> Result<T, E>,
-        is_conflict: fn(&crate::Transaction, &E) -> bool,
+        retry_cause: fn(&crate::Transaction, &E) -> Option<&'static str>,
     ) -> Result<T, E> {
         let mut next_retry = self.inner.retry_times();
         loop {
             let transaction = self.open(mode)?;
-            let (is_conflict, error) = match body(&transaction) {
+            let (cause, error) = match body(&transaction) {
                 Ok(value) => match transaction.commit() {
                     Ok(_) => return Ok(value),
-                    Err(error) => (error.is_retryable(), error.into()),
+                    Err(error) => (error.retry_cause(), error.into()),
                 },
                 Err(error) => {
-                    let is_conflict = is_conflict(&transaction.inner, &error);
+                    let cause = retry_cause(&transaction.inner, &error);
                     transaction.rollback();
-                    (is_conflict, error)
+                    (cause, error)
                 }
             };
             let (time, inner) = (
-                next_retry().filter(|_| is_conflict).ok_or(error)?,
+                cause.and_then(&mut next_retry).ok_or(error)?,
                 self.inner.clone(),
             );
             self.worker

@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 use tinykv_command::steps::When;
 use tinykv_command::value::StoredValue;
 use tinykv_mutants::{Mutant, planted};
+use tracing::warn;
 
 use super::key::LockKey;
-use super::{LockError, Token};
+use super::{LockError, Loss, Token};
 use crate::Error;
 use crate::retry::Access;
 use crate::routing::Point;
@@ -40,6 +41,8 @@ struct Renewal {
     stored: StoredValue,
     /// The end of the lease, as an uptime. It is never extended after it has passed.
     valid_until: Duration,
+    /// The cause that applies once the lease has ended.
+    loss: Loss,
 }
 
 impl Lease {
@@ -58,6 +61,7 @@ impl Lease {
             renewal: Mutex::new(Renewal {
                 stored,
                 valid_until,
+                loss: Loss::Stalled,
             }),
             is_released: AtomicBool::new(false),
         }
@@ -75,8 +79,17 @@ impl Lease {
             .saturating_sub(self.key.client.driver.uptime())
     }
 
+    pub(super) fn loss(&self) -> Option<Loss> {
+        let is_lost = self.time_left().is_zero();
+        is_lost.then(|| self.renewal.lock().loss.clone())
+    }
+
+    /// Ends the lease because its key has changed. An earlier end keeps its cause.
     pub(super) fn end(&self) {
-        self.renewal.lock().valid_until = Duration::ZERO;
+        if !self.time_left().is_zero() {
+            let mut renewal = self.renewal.lock();
+            (renewal.valid_until, renewal.loss) = (Duration::ZERO, Loss::KeyChanged);
+        }
     }
 
     /// Renews the lock until its handle is dropped, and then releases it. A lost lock is not released
@@ -85,9 +98,16 @@ impl Lease {
         tokio::select! {
             biased;
             () = handle.cancellation() => {}
-            () = self.renew_until_lost() => handle.cancellation().await,
+            () = self.renew_until_lost() => {}
             never = self.follow_replicas() => match never {},
         }
+        if let Some(cause) = self
+            .loss()
+            .filter(|_| !self.is_released.load(Ordering::Relaxed))
+        {
+            warn!(token = %self.token, %cause, "a lock was lost");
+        }
+        handle.cancellation().await;
         let _otherwise_it_expires = self.release().await;
         let dropped = &self.key.client.driver.dropped_locks;
         dropped.remove(&self.key.name, &self.stored().payload);
@@ -118,13 +138,18 @@ impl Lease {
             driver.backoff(),
             self.ttl * (LEASE_PERCENT - RENEWAL_PERCENT) / 100,
         );
-        while !self.time_left().is_zero() {
+        loop {
             driver
                 .sleep_until(driver.now() + self.time_left().saturating_sub(margin))
                 .await;
+            if self.time_left().is_zero() {
+                return;
+            }
             match self.renew().await {
                 Ok(true) => backoff = driver.backoff(),
-                Err(LockError::Call(_)) => {
+                Err(LockError::Call(error)) => {
+                    warn!(token = %self.token, cause = %error.summary(), "the renewal of a lock failed");
+                    self.renewal.lock().loss = Loss::RenewalFailed(error);
                     driver.sleep_until(driver.now() + backoff.next_wait()).await
                 }
                 Ok(false) | Err(_) => self.end(),
@@ -166,6 +191,7 @@ impl Lease {
             *renewal = Renewal {
                 stored: entry.stored,
                 valid_until: from + self.ttl * LEASE_PERCENT / 100,
+                loss: Loss::Stalled,
             };
         }
         Ok(is_in_time)

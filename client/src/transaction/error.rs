@@ -93,15 +93,20 @@ impl TransactionError {
 
     /// Returns whether the transaction may succeed if it is retried from the start.
     pub fn is_retryable(&self) -> bool {
-        matches!(
-            self,
-            TransactionError::WriteConflict { .. }
-                | TransactionError::ReadConflict { .. }
-                | TransactionError::Locked { .. }
-                | TransactionError::Deadlock { .. }
-                | TransactionError::NotLocked { .. }
-                | TransactionError::RolledBack
-        )
+        self.retry_cause().is_some()
+    }
+
+    /// Names the kind of a retryable error, without its key.
+    pub(crate) fn retry_cause(&self) -> Option<&'static str> {
+        match self {
+            TransactionError::WriteConflict { .. } => Some("write_conflict"),
+            TransactionError::ReadConflict { .. } => Some("read_conflict"),
+            TransactionError::Locked { .. } => Some("locked"),
+            TransactionError::Deadlock { .. } => Some("deadlock"),
+            TransactionError::NotLocked { .. } => Some("not_locked"),
+            TransactionError::RolledBack => Some("rolled_back"),
+            _ => None,
+        }
     }
 
     /// Returns whether the transaction may have been committed.

@@ -1,7 +1,6 @@
 //! An open transaction.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,8 +39,8 @@ struct Inner {
     /// `None` under snapshot isolation.
     reads: Option<Arc<Mutex<Reads>>>,
     mode: Mode,
-    /// Whether a pessimistic lock has failed in a way that a retry can cure.
-    has_conflict: AtomicBool,
+    /// The [cause](TransactionError::retry_cause) if a pessimistic lock has failed in a way that a retry can cure.
+    conflict: OnceLock<&'static str>,
     /// `None` before the first pessimistic lock, and once the commit has started.
     reservations: Mutex<Option<Box<PessimisticLocks>>>,
 }
@@ -69,7 +68,7 @@ impl Transaction {
                 writes: Mutex::new(Some(Writes::default())),
                 reads: reads.map(|it| Arc::new(Mutex::new(it))),
                 mode,
-                has_conflict: AtomicBool::new(false),
+                conflict: OnceLock::new(),
                 reservations: Mutex::default(),
             }),
         }
@@ -81,14 +80,16 @@ impl Transaction {
         Transaction { open }
     }
 
-    /// Returns whether a call has failed with a conflict. A plain read does so only at the deadline.
-    pub(crate) fn has_conflict(&self) -> bool {
-        self.open.has_conflict.load(Ordering::Relaxed)
+    /// Returns the cause if a call has failed with a conflict. A plain read does so only at the deadline.
+    pub(crate) fn conflict(&self) -> Option<&'static str> {
+        self.open.conflict.get().copied()
     }
 
-    /// Returns whether a closure's error may be the result of a conflict, whatever the closure has made of it.
-    pub(crate) fn is_conflict(&self, error: &TransactionError) -> bool {
-        error.is_retryable() || self.open.reads.is_some() && self.has_conflict()
+    /// Returns the cause for running a closure again after its error. In a serializable transaction, any
+    /// error may be what the closure has made of a conflict.
+    pub(crate) fn retry_cause(&self, error: &TransactionError) -> Option<&'static str> {
+        let wrapped = self.conflict().filter(|_| self.open.reads.is_some());
+        error.retry_cause().or(wrapped)
     }
 
     /// Returns the start timestamp, at which the transaction begins to read.
@@ -134,8 +135,8 @@ impl Transaction {
             Mode::Optimistic => self.open.snapshot.get(key.clone()).await?,
             Mode::Pessimistic => {
                 let locked = Box::pin(self.lock_pessimistically(&key)).await;
-                if locked.as_ref().is_err_and(TransactionError::is_retryable) {
-                    self.open.has_conflict.store(true, Ordering::Relaxed);
+                if let Some(cause) = locked.as_ref().err().and_then(|it| it.retry_cause()) {
+                    self.open.conflict.get_or_init(|| cause);
                 }
                 locked?
             }
