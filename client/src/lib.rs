@@ -73,6 +73,7 @@ pub mod lock;
 
 pub mod blocking;
 
+mod any_error;
 mod borrowed;
 
 mod builder;
@@ -88,6 +89,7 @@ pub mod commit {
 }
 
 pub use address::{Address, AddressError, PlacementAddresses};
+pub use any_error::AnyError;
 pub use attempts::{Attempt, AttemptLog, Tried};
 pub use builder::ClientBuilder;
 #[doc(no_inline)]

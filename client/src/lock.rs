@@ -195,21 +195,40 @@ impl Lock {
     /// # Errors
     /// Returns [`LockError::Lost`] if the lock is no longer held.
     pub async fn write(&self, batch: WriteBatch) -> Result<(), LockError> {
+        self.write_if(Expect::new(), batch).await.map(drop)
+    }
+
+    /// Like [`RawClient::write_if`], but fenced as [`Lock::write`] is.
+    ///
+    /// # Errors
+    /// Returns [`LockError::Lost`] if the lock is no longer held.
+    pub async fn write_if(
+        &self,
+        mut expected: Expect,
+        batch: WriteBatch,
+    ) -> Result<bool, LockError> {
         let (client, key) = (&self.lease.key.client, self.lease.key.name.clone());
         if batch.contains(&key) {
             return Err(Error::bad_request("a fenced write must not change the lock's key").into());
         }
-        let mut held = Expect(vec![Expected {
+        let (stored, has_others) = (self.lease.stored(), !expected.0.is_empty());
+        let held = Expected {
             key: key.clone(),
-            value: Some(self.lease.stored()),
-        }]);
-        if planted(Mutant::FenceCheckedEarlier)
-            && client.write_if(held.clone(), WriteBatch::new()).await?
-        {
-            held = Expect::new();
-        }
-        if !self.is_lost() && client.write_if(held, batch).await? {
-            return Ok(());
+            value: Some(stored.clone()),
+        };
+        let is_checked_earlier = planted(Mutant::FenceCheckedEarlier)
+            && client
+                .write_if(Expect(vec![held.clone()]), WriteBatch::new())
+                .await?;
+        expected.0.extend((!is_checked_earlier).then_some(held));
+        if !self.is_lost() {
+            if client.write_if(expected, batch).await? {
+                return Ok(true);
+            }
+            // A lock's value never returns, so if the key still has it, another key has differed.
+            if has_others && client.get(key.clone()).await? == Some(stored.payload) {
+                return Ok(false);
+            }
         }
         self.lease.end();
         Err(LockError::Lost { key })

@@ -145,6 +145,15 @@ impl TransactionClient {
         self.cluster.feed_source()
     }
 
+    /// Returns a clone of the client with another deadline.
+    #[must_use]
+    pub fn with_options(&self, options: Options) -> TransactionClient {
+        TransactionClient {
+            cluster: self.cluster.with_limit(options.deadline),
+            is_serializable: self.is_serializable,
+        }
+    }
+
     /// Returns a clone of the client whose transactions are serializable. Each acts as if it ran alone at
     /// its commit timestamp, so there is no write skew, and no key appears in a range that it has scanned.
     /// Transactions without this option can still have both anomalies themselves.

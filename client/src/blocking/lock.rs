@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::RawClient;
 use super::worker::Worker;
 use crate::lock::{self, Holder, LockError, LockOptions, Token};
-use crate::{Error, WriteBatch};
+use crate::{Error, Expect, WriteBatch};
 
 /// A [`lock::Lock`] that the client's network thread renews. Dropping it waits for its release.
 #[derive(Debug)]
@@ -83,6 +83,14 @@ impl Lock {
     pub fn write(&self, batch: WriteBatch) -> Result<(), LockError> {
         let lock = Arc::clone(&self.lock);
         self.worker.wait(async move { lock.write(batch).await })
+    }
+
+    /// See [`lock::Lock::write_if`].
+    #[inline]
+    pub fn write_if(&self, expected: Expect, batch: WriteBatch) -> Result<bool, LockError> {
+        let lock = Arc::clone(&self.lock);
+        self.worker
+            .wait(async move { lock.write_if(expected, batch).await })
     }
 
     /// See [`lock::Lock::is_lost`].

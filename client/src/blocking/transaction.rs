@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::worker::Worker;
 use crate::transaction::Mode;
 use crate::transaction::writes::Next;
-use crate::{ClientBuilder, Scan, Timestamp, TransactionError, TransactionScan};
+use crate::{ClientBuilder, Options, Scan, Timestamp, TransactionError, TransactionScan};
 
 /// A blocking [`crate::TransactionClient`]. Closures run on the calling thread. Call
 /// [`TransactionClient::settle`] before the last handle is dropped.
@@ -53,6 +53,15 @@ impl ClientBuilder {
 }
 
 impl TransactionClient {
+    /// See [`crate::TransactionClient::with_options`].
+    #[must_use]
+    pub fn with_options(&self, options: Options) -> TransactionClient {
+        TransactionClient {
+            inner: self.inner.with_options(options),
+            worker: self.worker.clone(),
+        }
+    }
+
     /// See [`crate::TransactionClient::serializable`].
     #[must_use]
     pub fn serializable(&self) -> TransactionClient {

@@ -52,6 +52,16 @@ impl WriteBatch {
         self
     }
 
+    /// Returns the number of puts and deletes, of which a batch may have 1,024.
+    pub fn len(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Returns whether the batch has no writes.
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
     pub(crate) fn contains(&self, key: &Bytes) -> bool {
         self.writes.iter().any(|(written, ..)| written == key)
     }

@@ -65,6 +65,16 @@ impl Cluster {
         })
     }
 
+    /// Returns the same client with another time limit for calls.
+    pub(super) fn with_limit(&self, limit: Duration) -> Arc<Cluster> {
+        Arc::new(Cluster {
+            driver: Arc::clone(&self.driver),
+            keyspace: self.keyspace.clone(),
+            limit,
+            background: Arc::clone(&self.background),
+        })
+    }
+
     /// Returns the deadline of a call that starts now.
     pub(crate) fn deadline(&self) -> Duration {
         self.driver.deadline_after(self.limit)

@@ -118,7 +118,14 @@ impl Writes {
         let written = self
             .by_key
             .range::<Bytes, _>((Bound::Included(&scan.lower), upper));
-        let written = written.map(|(key, write)| (key.clone(), write.value().cloned()));
+        let shown = |value: &Bytes| {
+            if scan.keys_only {
+                Bytes::new()
+            } else {
+                value.clone()
+            }
+        };
+        let written = written.map(|(key, write)| (key.clone(), write.value().map(shown)));
         match scan.direction {
             Direction::Forward => written.collect(),
             Direction::Reverse => written.rev().collect(),
