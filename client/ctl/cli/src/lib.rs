@@ -26,9 +26,14 @@ use std::process::ExitCode;
 
 use tinykv_console::{failure, output};
 
+use command::keys::lock::guard;
+
 /// Runs the command line and returns the exit code of the process.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     exit_on_panic();
+    if arguments.get(1).is_some_and(|it| it == guard::SUBCOMMAND) {
+        return guard::main();
+    }
     let cli = match command::Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => {

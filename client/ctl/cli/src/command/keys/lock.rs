@@ -1,6 +1,9 @@
 //! `lock`: runs a command while holding a lock, or shows the holder.
 
-mod child;
+pub(crate) mod guard;
+mod job;
+mod orders;
+mod processes;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -12,18 +15,20 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::{Global, seconds};
 use tinykv_console::output::print_note;
 
-use child::Child;
+use job::{Job, JobOptions};
 
 /// The exit code if the lock was not acquired or was lost: `EX_TEMPFAIL` of sysexits.h.
 const TEMPORARY_FAILURE: u8 = 75;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Two commands can both run after a long pause. TINYKV_LOCK_TOKEN rises with each holder, so that
-other systems can refuse the earlier one.
+The lock is held until the command and all processes that it has started have ended. They get this
+program's signals, and can use the terminal. If the lock is lost or this program is paused, they get
+SIGTERM, and SIGKILL a tenth of the TTL later. If this program is killed, so are they.
 
-The command's process group gets this program's signals. If the lock is lost, it gets SIGTERM, and
-SIGKILL a tenth of the TTL later. It can read the terminal unless input or output is redirected.
+Two jobs can still overlap if the whole machine pauses, if a process of the job belongs to another user
+(sudo) or was started by a service (docker, ssh), or if this program and its child job-guard are killed
+together. TINYKV_LOCK_TOKEN rises with each holder, so that other systems can refuse the earlier job.
 
 Exit codes: the command's own; 75 if the wait ends or the lock is lost; 126 or 127 if the command
 cannot be started.")]
@@ -39,8 +44,11 @@ pub(crate) struct Lock {
     /// Text that --show prints [default: the host's name and the process id]
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
+    /// Release the lock when the command ends, even if processes that it has started still run
+    #[arg(long)]
+    leave_background: bool,
     /// Print the holder; exit code 1 if the lock is free
-    #[arg(long, conflicts_with_all = ["ttl", "wait", "label", "command"])]
+    #[arg(long, conflicts_with_all = ["ttl", "wait", "label", "leave_background", "command"])]
     show: bool,
     /// Program to run, and its arguments
     #[arg(last = true, required_unless_present = "show")]
@@ -61,6 +69,9 @@ impl Lock {
             print_note(&format!(
                 "tinykv-ctl: the lock may stay until it expires: {error}"
             ));
+        }
+        if let Err(Failure::Exit(code)) = result {
+            job::maybe_repeat_interrupt(code);
         }
         result
     }
@@ -106,28 +117,28 @@ impl Lock {
     }
 
     async fn supervise(&self, lock: &lock::Lock) -> Result<(), Failure> {
-        let cannot_run = |error: std::io::Error| {
-            let code = if error.kind() == std::io::ErrorKind::NotFound {
-                127
-            } else {
-                126
-            };
+        let options = JobOptions {
+            words: self.command.clone(),
+            grace: self.ttl / 10,
+            leaves_background: self.leave_background,
+        };
+        let ended = async { Job::start(options, lock)?.wait(lock).await }.await;
+        let code = ended.map_err(|error: std::io::Error| {
             exit(
-                code,
+                126,
                 &format!("cannot run {}: {error}", self.command[0].display()),
             )
-        };
-        let mut child = Child::spawn(&self.command, lock.token()).map_err(cannot_run)?;
-        tokio::select! {
-            biased;
-            () = lock.lost() => {
-                child.stop(self.ttl / 10).await;
-                Err(exit(TEMPORARY_FAILURE, &format!("the lock {} was lost, so the command was stopped", self.key)))
-            }
-            code = child.wait() => match code.map_err(cannot_run)? {
-                0 => Ok(()),
-                code => Err(Failure::Exit(code)),
-            },
+        })?;
+        match (lock.loss(), code) {
+            (Some(cause), _) => Err(exit(
+                TEMPORARY_FAILURE,
+                &format!(
+                    "the lock {} was lost, so the command was stopped: {cause}",
+                    self.key
+                ),
+            )),
+            (None, 0) => Ok(()),
+            (None, code) => Err(Failure::Exit(code)),
         }
     }
 }

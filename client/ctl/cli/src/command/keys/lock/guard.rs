@@ -1,0 +1,300 @@
+//! The process between `lock` and its command. It ends with the job's last process.
+//!
+//! `lock` itself cannot stop the job if it is killed or paused. The guard does so when its socket closes, or
+//! when the lease that it last heard of ends. It blocks all signals, and has its own process group, name and
+//! arguments, so that a `kill` aimed at `lock` or at the job misses it.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the guard is a program of its own, without a runtime"
+)]
+
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::{FromRawFd, RawFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use libc::{SIGCONT, SIGINT, SIGKILL, SIGTERM, SIGTTIN, c_int, pid_t};
+use tinykv_console::output::print_note;
+
+use super::TEMPORARY_FAILURE;
+use super::orders::{Order, Plan};
+use super::processes::{self, Process};
+
+/// The hidden subcommand that runs the guard.
+pub(crate) const SUBCOMMAND: &str = "role-guard";
+
+/// The name of the process.
+pub(super) const NAME: &std::ffi::CStr = c"job-guard";
+
+/// The environment variable with the number of the guard's socket.
+pub(super) const SOCKET_VARIABLE: &str = "TINYKV_GUARD_SOCKET";
+
+/// The interval at which processes are killed, because they may fork meanwhile.
+const KILL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The time after the command's end at which the guard names the processes that remain.
+const NOTE_DELAY: Duration = Duration::from_secs(1);
+
+/// A SIGINT that arrives this soon after an interruption is the same Ctrl-C.
+const SAME_INTERRUPT: Duration = Duration::from_millis(300);
+
+enum Event {
+    Order(Order),
+    /// `lock` has died.
+    Disconnected,
+    /// A child has ended or stopped, with this status of `waitpid`.
+    Changed(pid_t, c_int),
+    NoChildren,
+}
+
+/// A running job.
+struct Guard {
+    plan: Plan,
+    command: pid_t,
+    /// The command's exit code as a shell gives it, once it has ended.
+    code: Option<u8>,
+    lease_end: Instant,
+    /// The time from which all processes are killed. It is set when the job has to stop.
+    kill_at: Option<Instant>,
+    is_lost: bool,
+    /// The time of the Ctrl-C that has ended the command, or was the first after its end.
+    interrupted_at: Option<Instant>,
+    note_at: Option<Instant>,
+}
+
+/// Runs the guard, and returns the exit code for `lock`.
+pub(crate) fn main() -> ExitCode {
+    match start() {
+        Ok((guard, events)) => ExitCode::from(guard.run(&events)),
+        Err(error) => {
+            print_note(&format!("tinykv-ctl: {error}"));
+            ExitCode::from(if error.kind() == io::ErrorKind::NotFound {
+                127
+            } else {
+                126
+            })
+        }
+    }
+}
+
+fn start() -> io::Result<(Guard, Receiver<Event>)> {
+    let socket = std::env::var(SOCKET_VARIABLE)
+        .ok()
+        .and_then(|it| it.parse().ok());
+    let socket: RawFd = socket.ok_or_else(|| io::Error::other("only `lock` starts a guard"))?;
+    // SAFETY: `lock` has passed the socket to this process alone, and the pointers are valid.
+    let (socket, mask) = unsafe {
+        let (mut all, mut mask) = (std::mem::zeroed(), std::mem::zeroed());
+        libc::sigfillset(&raw mut all);
+        libc::sigprocmask(libc::SIG_BLOCK, &raw const all, &raw mut mask);
+        libc::signal(libc::SIGCHLD, libc::SIG_DFL);
+        libc::prctl(libc::PR_SET_NAME, NAME.as_ptr());
+        libc::fcntl(socket, libc::F_SETFD, libc::FD_CLOEXEC);
+        (UnixStream::from_raw_fd(socket), mask)
+    };
+    processes::adopt_orphans();
+    let (mut socket, mut line) = (BufReader::new(socket), String::new());
+    socket.read_line(&mut line)?;
+    let plan: Plan = serde_json::from_str(&line)?;
+    let lease_end = Instant::now() + plan.lease;
+    let command = spawn(&plan, mask).map_err(|error| {
+        let message = format!("cannot run {}: {error}", plan.words[0].display());
+        io::Error::new(error.kind(), message)
+    })?;
+    let (orders, events) = mpsc::channel();
+    let changes = orders.clone();
+    thread::spawn(move || read_orders(socket, &orders));
+    thread::spawn(move || reap_children(&changes));
+    let guard = Guard {
+        plan,
+        command,
+        code: None,
+        lease_end,
+        kill_at: None,
+        is_lost: false,
+        interrupted_at: None,
+        note_at: None,
+    };
+    Ok((guard, events))
+}
+
+/// Starts the command with the signal mask that the guard has inherited.
+fn spawn(plan: &Plan, mask: libc::sigset_t) -> io::Result<pid_t> {
+    let mut command = Command::new(&plan.words[0]);
+    command
+        .args(&plan.words[1..])
+        .env_remove(SOCKET_VARIABLE)
+        .process_group(plan.group.unwrap_or(0));
+    let guard = std::process::id() as pid_t;
+    // SAFETY: the calls are async-signal-safe, and the pointer is valid.
+    unsafe {
+        command.pre_exec(move || {
+            libc::prctl(libc::PR_SET_PDEATHSIG, SIGKILL);
+            if libc::getppid() != guard {
+                libc::raise(SIGKILL);
+            }
+            libc::sigprocmask(libc::SIG_SETMASK, &raw const mask, std::ptr::null_mut());
+            Ok(())
+        });
+    }
+    Ok(command.spawn()?.id() as pid_t)
+}
+
+fn read_orders(mut socket: impl Read, events: &Sender<Event>) {
+    let mut bytes = [0; Order::BYTES];
+    while socket.read_exact(&mut bytes).is_ok() {
+        let _the_guard_may_be_exiting = events.send(Event::Order(Order::decode(bytes)));
+    }
+    let _the_guard_may_be_exiting = events.send(Event::Disconnected);
+}
+
+fn reap_children(events: &Sender<Event>) {
+    loop {
+        let mut status = 0;
+        // SAFETY: the pointer is valid. No signal interrupts the call, because all are blocked.
+        let event = match unsafe { libc::waitpid(-1, &raw mut status, libc::WUNTRACED) } {
+            -1 => break,
+            child => Event::Changed(child, status),
+        };
+        let _the_guard_may_be_exiting = events.send(event);
+    }
+    let _the_guard_may_be_exiting = events.send(Event::NoChildren);
+}
+
+impl Guard {
+    fn run(mut self, events: &Receiver<Event>) -> u8 {
+        loop {
+            let wait = self.on_time(Instant::now());
+            match events.recv_timeout(wait) {
+                Ok(Event::Order(order)) => self.on_order(order),
+                Ok(Event::Disconnected) => self.kill_at = Some(Instant::now()),
+                Ok(Event::Changed(child, status)) => self.on_change(child, status),
+                Ok(Event::NoChildren) => break,
+                Err(_) => {}
+            }
+            if self.plan.leaves_background && self.code.is_some() && self.kill_at.is_none() {
+                break;
+            }
+        }
+        let code = self.code.filter(|_| !self.is_lost);
+        code.unwrap_or(TEMPORARY_FAILURE)
+    }
+
+    /// Does what is due, and returns the time until the next such action.
+    fn on_time(&mut self, now: Instant) -> Duration {
+        if self.kill_at.is_none() && now >= self.lease_end {
+            (self.is_lost, self.kill_at) = (true, Some(now + self.plan.grace));
+            self.signal_all(SIGTERM);
+        }
+        match self.kill_at {
+            Some(at) if now < at => return at - now,
+            Some(_) => {
+                self.signal_all(SIGKILL);
+                return KILL_INTERVAL;
+            }
+            None => {}
+        }
+        if self.note_at.take_if(|at| *at <= now).is_some() {
+            note_remaining(&processes::descendants(&[]));
+        }
+        self.note_at.unwrap_or(self.lease_end).min(self.lease_end) - now
+    }
+
+    fn on_order(&mut self, order: Order) {
+        match order {
+            Order::Lease(time) => self.lease_end = Instant::now() + time,
+            Order::Signal(signal) => self.signal_all(signal),
+            Order::TerminalSignal(signal) if self.plan.group.is_none() => self.signal_all(signal),
+            Order::TerminalSignal(signal) => self.signal_other_groups(signal),
+        }
+        if self.code.is_some()
+            && matches!(order, Order::Signal(SIGINT) | Order::TerminalSignal(SIGINT))
+        {
+            self.on_interrupted();
+        }
+    }
+
+    fn on_change(&mut self, child: pid_t, status: c_int) {
+        if child != self.command || self.code.is_some() {
+            return;
+        }
+        if libc::WIFSTOPPED(status) {
+            if libc::WSTOPSIG(status) == SIGTTIN {
+                print_note(
+                    "tinykv-ctl: the command waits for the terminal, and keeps the lock; use `fg`",
+                );
+            }
+            return;
+        }
+        let code = if libc::WIFSIGNALED(status) {
+            128 + libc::WTERMSIG(status)
+        } else {
+            libc::WEXITSTATUS(status)
+        };
+        self.code = Some(code as u8);
+        self.note_at = Some(Instant::now() + NOTE_DELAY);
+        if code == 128 + SIGINT && !self.plan.leaves_background {
+            self.on_interrupted();
+        }
+    }
+
+    /// Lets Ctrl-C end the processes that have outlived the command. A shell makes those that it starts in the
+    /// background ignore SIGINT, so they get SIGTERM. A second Ctrl-C kills all.
+    fn on_interrupted(&mut self) {
+        match self.interrupted_at {
+            None => {
+                self.interrupted_at = Some(Instant::now());
+                let remaining = processes::descendants(&[]);
+                let ignoring = remaining.iter().filter(|it| it.ignores(SIGINT));
+                ignoring.for_each(|it| it.signal(SIGTERM));
+            }
+            Some(at) if at.elapsed() < SAME_INTERRUPT => {}
+            Some(_) => self.kill_at = Some(Instant::now()),
+        }
+    }
+
+    fn signal_all(&self, signal: c_int) {
+        // A signal to a group also reaches a process that is just being forked. The group's number is the
+        // job's own until the command has been reaped.
+        if self.plan.group.is_none() && self.code.is_none() {
+            // SAFETY: the call takes no pointers.
+            unsafe { libc::killpg(self.command, signal) };
+            return self.signal_other_groups(signal);
+        }
+        deliver(signal, |_| true);
+    }
+
+    /// Sends a signal to the processes that have left the command's group.
+    fn signal_other_groups(&self, signal: c_int) {
+        let group = self.plan.group.unwrap_or(self.command);
+        deliver(signal, |it| it.group != group);
+    }
+}
+
+/// Sends a signal to some of the job's processes. All then continue, because a stopped one would not act on it.
+fn deliver(signal: c_int, is_recipient: impl Fn(&Process) -> bool) {
+    let all = processes::descendants(&[]);
+    all.iter()
+        .filter(|it| is_recipient(it))
+        .for_each(|it| it.signal(signal));
+    all.iter().for_each(|it| it.signal(SIGCONT));
+}
+
+fn note_remaining(remaining: &[Process]) {
+    if let Some(Process { id, name, .. }) = remaining.first() {
+        let others = match remaining.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        print_note(&format!(
+            "tinykv-ctl: the command has ended, and the lock is kept for process {id} ({}){others}; \
+             see --leave-background",
+            name.escape_debug()
+        ));
+    }
+}
