@@ -4,19 +4,23 @@
 //! user can `kill -9` one and watch the effect. The playground prints each process's address, waits
 //! until every region has its replicas, and prints example commands. It then reports processes that
 //! exit, and stops all of them on a signal. Data is kept with `--tag` or `--data-dir` and deleted
-//! otherwise.
+//! otherwise. A test takes free [`ports`], and controls the processes with [`commands`].
 
 pub(crate) mod banner;
 mod certificates;
+mod commands;
 mod directory;
 mod layout;
+mod ports;
 mod process;
 mod temporary;
 
+use std::convert::Infallible;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures::future::{OptionFuture, join_all};
 use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
@@ -29,8 +33,10 @@ use crate::build_profile::warn_if_unoptimised;
 use crate::probes::overview_with_probes;
 use crate::status::Overview;
 use certificates::Certificates;
+use commands::Commands;
 use directory::Directory;
 use layout::{ProcessConfig, Role};
+use ports::Ports;
 use process::Process;
 
 pub(crate) use temporary::with_temporary_cluster;
@@ -60,6 +66,13 @@ pub(crate) struct PlaygroundArgs {
     /// Offset to add to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
+    /// Use ports that no other program has; `-o json` prints the addresses as one line
+    #[arg(long, conflicts_with_all = ["port_offset", "tag", "data_dir"])]
+    pub(crate) free_ports: bool,
+    /// Execute `kill NAME` and `start NAME` from standard input, each with a line of JSON as its reply,
+    /// and stop at the end of the input
+    #[arg(long)]
+    pub(crate) stdin_commands: bool,
     /// Require TLS, using certificates generated in the data directory
     #[arg(long)]
     pub(crate) tls: bool,
@@ -70,7 +83,7 @@ pub(crate) struct PlaygroundArgs {
 pub(crate) enum ReportFormat {
     /// Human-readable lines.
     Text,
-    /// One JSON object once the cluster is ready. All other output goes to standard error.
+    /// One line of JSON once the cluster is ready. All other output goes to standard error.
     Json,
 }
 
@@ -131,7 +144,13 @@ impl<'a> ProcessInfo<'a> {
 pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let directory = Directory::from_args(&args).map_err(Failure::Refused)?;
-    let mut planned = layout::plan(&args, directory.path()).map_err(Failure::Refused)?;
+    let mut ports = if args.free_ports {
+        Ports::Free(Vec::new())
+    } else {
+        Ports::Fixed(args.port_offset)
+    };
+    let mut planned =
+        layout::plan(&args, directory.path(), &mut ports).map_err(Failure::Refused)?;
     check_addresses(&planned).map_err(Failure::Refused)?;
     let certificates = args
         .tls
@@ -148,15 +167,23 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
     ));
     warn_if_unoptimised();
     let mut processes = Vec::new();
-    let result = supervise(
-        report,
-        &args,
-        &planned,
-        certificates.as_ref(),
-        &mut processes,
-        &mut signals,
-    )
-    .await;
+    let result = {
+        let commands = args.stdin_commands.then(Commands::listen).transpose();
+        let commands = commands.map_err(|it| Failure::Refused(format!("standard input: {it}")))?;
+        let closed = OptionFuture::from(commands.as_ref().map(Commands::closed));
+        let certificates = certificates.as_ref();
+        tokio::select! {
+            failed = supervise(report, &args, &planned, certificates, &mut processes, commands) => {
+                failed.map(|never| match never {})
+            }
+            () = signals.next() => Ok(()),
+            Some(()) = closed => Ok(()),
+        }
+    };
+    // A test should not wait for an orderly stop of data that is then deleted.
+    if args.stdin_commands && !directory.is_kept() {
+        join_all(processes.iter_mut().map(Process::kill)).await;
+    }
     stop(report, &mut processes).await;
     if result.is_err() && !directory.is_kept() {
         show_logs(&processes);
@@ -164,14 +191,15 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
     result
 }
 
+/// Starts the processes, announces the cluster, and then reports exits and executes commands.
 async fn supervise(
     report: ReportFormat,
     args: &PlaygroundArgs,
     planned: &[ProcessConfig],
     certificates: Option<&Certificates>,
     processes: &mut Vec<Process>,
-    signals: &mut Signals,
-) -> Result<(), Failure> {
+    mut commands: Option<Commands>,
+) -> Result<Infallible, Failure> {
     // Divide the memory budget, because the processes share one machine or container.
     let memory = system_budget() / planned.len() as u64;
     let memory = memory.max(BUDGET_MIN);
@@ -196,27 +224,31 @@ async fn supervise(
     let credentials = certificates
         .map(|it| it.process.clone())
         .unwrap_or_default();
-    let link = Link::new_with(&members, STATUS_TIMEOUT, credentials);
+    let link = Link::new_with(&members, STATUS_TIMEOUT, credentials.clone());
     tokio::select! {
         ready = wait_until_ready(&link, usize::from(args.stores)) => ready?,
         ended = first_exit(processes) => return Err(ended),
-        () = signals.next() => return Ok(()),
     }
     match report {
         ReportFormat::Text => {
-            let banner = banner::banner(planned, processes, args.port_offset, certificates);
+            let banner = banner::banner(planned, processes, certificates);
             report.print(banner.trim_end_matches('\n'));
         }
-        ReportFormat::Json => output::print_json(&ClusterInfo::new(processes, certificates)),
+        ReportFormat::Json => {
+            let info = serde_json::to_string(&ClusterInfo::new(processes, certificates));
+            output::print_best_effort(&info.expect("it has only strings and numbers"));
+        }
     }
     let mut watch = interval(POLL_INTERVAL);
     watch.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
             _ = watch.tick() => report_exits(report, processes),
-            () = signals.next() => return Ok(()),
+            Some(line) = OptionFuture::from(commands.as_mut().map(Commands::next)) => {
+                commands::execute(&line, processes, &credentials).await;
+            }
         }
-        if !processes.iter().any(Process::is_running) {
+        if commands.is_none() && !processes.iter().any(Process::is_running) {
             return Err(Failure::Refused("every process has ended".to_owned()));
         }
     }
@@ -232,7 +264,7 @@ fn check_addresses(planned: &[ProcessConfig]) -> Result<(), String> {
         {
             TcpListener::bind(address).map_err(|error| {
                 format!(
-                    "{address}: {error} for {}; give --port-offset N to move every port",
+                    "{address}: {error} for {}; give --port-offset N to move every port, or --free-ports",
                     planned.name
                 )
             })?;

@@ -14,7 +14,6 @@ use crate::authority::ADMIN;
 pub(crate) fn banner(
     planned: &[ProcessConfig],
     processes: &[Process],
-    port_offset: u16,
     certificates: Option<&Certificates>,
 ) -> String {
     let identity = |flags| -> String {
@@ -35,8 +34,8 @@ pub(crate) fn banner(
         .collect();
     let placement = members.first().copied().unwrap_or_default();
     // List all members, because the user may kill any of them.
-    let ctl = match (port_offset, members.len()) {
-        (0, 0 | 1) if !tinykv_console::profile::has_default() => binary_path(),
+    let ctl = match members[..] {
+        ["127.0.0.1:2379"] if !tinykv_console::profile::has_default() => binary_path(),
         _ => format!("{} -u {}", binary_path(), members.join(",")),
     } + &identity(FLAGS);
     let mut lines = vec![

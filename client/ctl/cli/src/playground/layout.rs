@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::PlaygroundArgs;
+use super::ports::Ports;
 
 /// The first placement member's port. Further members use consecutive ports.
 const PLACEMENT_PORT: u16 = 2379;
@@ -53,18 +54,28 @@ pub(crate) struct ProcessConfig {
 /// Plans all processes of a playground, placement members first.
 ///
 /// # Errors
-/// Returns a user-facing message if a process count is out of range or a port would overflow.
-pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfig>, String> {
+/// Returns a user-facing message if a process count is out of range, or if there is no port.
+pub(super) fn plan(
+    args: &PlaygroundArgs,
+    dir: &Path,
+    ports: &mut Ports,
+) -> Result<Vec<ProcessConfig>, String> {
     check(args)?;
-    let port = |base: u16, number: u16| base + args.port_offset + number;
-    let placement = |number: u16| format!("127.0.0.1:{}", port(PLACEMENT_PORT, number));
-    let members: Vec<String> = (0..args.placements).map(placement).collect();
-    let initial_cluster: Vec<String> = (0..args.placements)
-        .map(|number| format!("placement-{}=http://{}", number + 1, placement(number)))
+    let members = (0..args.placements)
+        .map(|number| {
+            Ok(format!(
+                "127.0.0.1:{}",
+                ports.next(PLACEMENT_PORT + number)?
+            ))
+        })
+        .collect::<Result<Vec<String>, String>>()?;
+    let initial_cluster: Vec<String> = (1..)
+        .zip(&members)
+        .map(|(number, address)| format!("placement-{number}=http://{address}"))
         .collect();
     let mut planned = Vec::new();
-    for number in 0..args.placements {
-        let mut process = process_config(Role::Placement, number, placement(number), dir);
+    for (number, address) in (0..).zip(&members) {
+        let mut process = process_config(Role::Placement, number, address.clone(), dir);
         process
             .arguments
             .extend(["--name".to_owned(), process.name.clone()]);
@@ -75,12 +86,12 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfi
         planned.push(process);
     }
     for number in 0..args.stores {
-        let address = format!("127.0.0.1:{}", port(STORE_PORT, number));
+        let address = format!("127.0.0.1:{}", ports.next(STORE_PORT + number)?);
         let mut process = process_config(Role::Store, number, address, dir);
         process
             .arguments
             .extend(["--placement".to_owned(), members.join(",")]);
-        let resp_address = format!("127.0.0.1:{}", port(RESP_PORT, number));
+        let resp_address = format!("127.0.0.1:{}", ports.next(RESP_PORT + number)?);
         process
             .arguments
             .extend(["--resp-addr".to_owned(), resp_address.clone()]);
@@ -89,7 +100,7 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfi
             process.arguments.push("--resp-flush=on".to_owned());
         }
         process.resp_address = Some(resp_address);
-        let discovery_port = port(DISCOVERY_PORT, number);
+        let discovery_port = ports.next(DISCOVERY_PORT + number)?;
         process
             .arguments
             .push(format!("--resp-discovery-port={discovery_port}"));
@@ -156,7 +167,7 @@ pub(super) fn process_config(
 
 #[cfg(test)]
 mod tests {
-    use super::{Role, plan};
+    use super::{Ports, ProcessConfig, Role};
     use crate::playground::PlaygroundArgs;
     use std::path::Path;
 
@@ -168,7 +179,13 @@ mod tests {
             port_offset,
             tag: None,
             data_dir: None,
+            free_ports: false,
+            stdin_commands: false,
         }
+    }
+
+    fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfig>, String> {
+        super::plan(args, dir, &mut Ports::Fixed(args.port_offset))
     }
 
     #[test]

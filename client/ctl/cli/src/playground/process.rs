@@ -45,6 +45,9 @@ pub(crate) struct Process {
     pub(crate) id: u32,
     child: Child,
     ended: bool,
+    /// The arguments of [`Process::start`], for a restart.
+    memory: u64,
+    inherited: Inherited,
 }
 
 impl Process {
@@ -103,7 +106,28 @@ impl Process {
             id,
             child,
             ended: false,
+            memory,
+            inherited,
         })
+    }
+
+    /// Starts the process again, unless it is running.
+    ///
+    /// # Errors
+    /// Those of [`Process::start`].
+    pub(crate) fn restart(&mut self) -> Result<(), String> {
+        self.poll_exit();
+        if self.ended {
+            *self = Process::start(self.config.clone(), self.memory, self.inherited)?;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGKILL to the process, and waits for it to exit.
+    pub(crate) async fn kill(&mut self) {
+        // Killing fails only if the process has already exited.
+        let _ = self.child.kill().await;
+        self.ended = true;
     }
 
     /// Returns the exit status if the process has exited since the last call.
@@ -141,8 +165,7 @@ impl Process {
             .await
             .is_ok();
         if !in_time {
-            // Killing fails only if the process has already exited.
-            let _ = self.child.kill().await;
+            self.kill().await;
         }
         self.ended = true;
         in_time
