@@ -119,13 +119,16 @@ impl TransactionClient {
         Ok(resolved)
     }
 
-    /// Waits until the transactions that are committing or have ended hold no more locks, or until the
-    /// attempts to resolve those have reached their deadlines. It does not wait for open transactions, and is
-    /// safe to cancel.
+    /// Waits until the transactions that are committing or have ended hold no more locks, but not beyond the
+    /// client's deadline. It does not wait for open transactions, and is safe to cancel.
     ///
     /// A program may exit without calling this; other clients then resolve the locks when they encounter them.
     pub async fn settle(&self) {
-        self.cluster.background.settle().await;
+        tokio::select! {
+            biased;
+            () = self.cluster.background.settle() => {}
+            () = self.sleep_until(self.cluster.deadline()) => {}
+        }
     }
 }
 
