@@ -10,6 +10,8 @@
 //! list
 //! remove anne@example.com
 //! ```
+//!
+//! `cargo test -p tinykv-client --example unique_index` runs its test, which needs `tinykv-ctl`.
 
 use foundationdb_tuple::{PackError, pack, unpack};
 use serde::{Deserialize, Serialize};
@@ -131,4 +133,34 @@ fn index_key(address: &str) -> Vec<u8> {
 fn describe(key: &[u8], member: &Member) -> Result<String, TableError> {
     let (_, team, number): (String, String, u64) = unpack(key)?;
     Ok(format!("{team} {number} {}\n", member.address))
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_client::testing::{Playground, PlaygroundOptions};
+
+    use super::*;
+
+    #[test]
+    fn an_address_stays_taken_while_a_store_is_down() -> Result<(), Box<dyn std::error::Error>> {
+        let playground = Playground::start_with(PlaygroundOptions::new().stores(3))?;
+        let client = playground
+            .builder()
+            .connect_transactional_blocking()?
+            .serializable();
+        let run = |line| client.try_transaction(|transaction| execute(transaction, line));
+
+        run("add ann@example.com red")?;
+        playground.kill_store(0)?;
+        assert!(matches!(
+            run("add ann@example.com blue"),
+            Err(TableError::Taken(_))
+        ));
+
+        playground.restart_store(0)?;
+        run("rename ann@example.com anne@example.com")?;
+        run("add ann@example.com blue")?;
+        assert_eq!(run("list")?.lines().count(), 2);
+        Ok(())
+    }
 }

@@ -18,6 +18,7 @@
 //! | read and write several keys in a transaction | [`TransactionClient`] |
 //! | take a lock, or elect a leader | [`lock`] |
 //! | follow changes, or keep a local copy | [`watch`] |
+//! | test a program against a cluster of its own | [`testing`] |
 //!
 //! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. Methods that
 //! end in `_ref` take borrowed ones, and those that end in `_many` take any iterator.
@@ -30,7 +31,7 @@
 //!
 //! Until the call's deadline, the client retries reads, and writes that provably were not applied.
 //! It never resends a write whose outcome is unknown. Errors list the attempts, and each call has a
-//! [`tracing`] span.
+//! [`tracing`] span. [`AnyError`] joins the error types of all calls.
 
 // The modules are listed from the core outwards. Those above `shell` use no I/O, clock or randomness, so
 // the simulator drives them unchanged. Hidden items serve TinyKV's own programs, and programs written
@@ -77,6 +78,8 @@ mod any_error;
 mod borrowed;
 
 mod builder;
+
+pub mod testing;
 
 #[doc(hidden)]
 pub mod simulation;
