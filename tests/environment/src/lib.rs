@@ -10,7 +10,9 @@ use std::env;
 const HIDDEN: [&str; 5] = ["TINYKV_", "REDISCLI_", "AWS_", "AZURE_", "GOOGLE_"];
 
 /// The prefixes of the variables that configure the tests themselves.
-const KEPT: [&str; 4] = [
+const KEPT: [&str; 6] = [
+    "TINYKV_CTL",
+    "TINYKV_MUTANT",
     "TINYKV_TEST_",
     "TINYKV_ORACLE_",
     "TINYKV_EXEC_COMMANDS",

@@ -1,6 +1,7 @@
 //! Transactions of TinyKV's own client, against a cluster of real processes with many regions.
 
 mod bank;
+mod callers;
 mod command_line;
 mod conditional;
 mod crash;
