@@ -1,7 +1,11 @@
 //! `tinykv-ctl lock`.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::FromRawFd;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
+use std::ptr::{null, null_mut};
 
 use tinykv_cluster::Cluster;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -14,11 +18,20 @@ struct Holder {
     ctl: Child,
     token: u64,
     output: BufReader<ChildStdout>,
-    _input: Option<ChildStdin>,
+    input: Option<ChildStdin>,
 }
 
 impl Holder {
     async fn start(cluster: &Cluster, setup: &str, work: &str) -> io::Result<Holder> {
+        Holder::run(
+            cluster,
+            &format!("{setup}; echo $TINYKV_LOCK_TOKEN; {work}"),
+        )
+        .await
+    }
+
+    /// Runs a script, and waits until it has printed the token.
+    async fn run(cluster: &Cluster, script: &str) -> io::Result<Holder> {
         let mut ctl = Command::new(cluster.binary())
             .args([
                 "-u",
@@ -31,7 +44,7 @@ impl Holder {
                 "sh",
                 "-c",
             ])
-            .arg(format!("{setup}; echo $TINYKV_LOCK_TOKEN; {work}"))
+            .arg(script)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -44,9 +57,14 @@ impl Holder {
         Ok(Holder {
             token: line.trim().parse().expect("a token"),
             output,
-            _input: ctl.stdin.take(),
+            input: ctl.stdin.take(),
             ctl,
         })
+    }
+
+    fn signal(&self, number: libc::c_int) {
+        // SAFETY: the call takes no pointers, and the child has not been reaped.
+        unsafe { libc::kill(self.ctl.id().expect("it runs") as i32, number) };
     }
 
     /// Waits until all processes of the script have ended, and returns the exit code.
@@ -76,8 +94,7 @@ fn a_command_runs_only_while_its_lock_is_held() {
             "{shown}"
         );
         assert_eq!(code(&["--wait=100ms", "--", "true"]), Some(75));
-        // SAFETY: the call takes no pointers, and the child has not been reaped.
-        unsafe { libc::kill(signalled.ctl.id().expect("it runs") as i32, libc::SIGUSR1) };
+        signalled.signal(libc::SIGUSR1);
         assert_eq!(signalled.end().await?, Some(128 + libc::SIGUSR1));
         assert_eq!(client.get("job").await?, None);
 
@@ -90,6 +107,135 @@ fn a_command_runs_only_while_its_lock_is_held() {
         orphan.ctl.start_kill()?;
         assert_eq!(orphan.end().await?, None);
         assert_eq!(code(&["--", "true"]), Some(0));
+        Ok(())
+    });
+}
+
+/// A script whose program leaves its session, and reads its input to the end whatever signal it gets.
+const STUBBORN_PROGRAM: &str =
+    "exec 3<&0; setsid sh -c 'trap \"\" TERM; echo $TINYKV_LOCK_TOKEN; exec cat <&3' & wait";
+
+#[test]
+fn the_lock_lasts_as_long_as_any_process_of_the_job() {
+    with_raw_client(async |cluster, client| {
+        let wait = || {
+            cluster
+                .ctl(&["lock", "job", "--wait=500ms", "--", "true"])
+                .status
+                .code()
+        };
+        let mut stopped = Holder::run(cluster, STUBBORN_PROGRAM).await?;
+        stopped.signal(libc::SIGTERM);
+        assert_eq!(wait(), Some(75));
+        drop(stopped.input.take());
+        assert_eq!(stopped.end().await?, Some(128 + libc::SIGTERM));
+        assert_eq!(client.get("job").await?, None);
+
+        // The program's input stays open in these cases, so it ends only if it is killed.
+        let killed = Holder::run(cluster, STUBBORN_PROGRAM).await?;
+        killed.signal(libc::SIGKILL);
+        assert_eq!(killed.end().await?, None);
+        client.delete("job").await?;
+
+        let unguarded = Holder::run(cluster, STUBBORN_PROGRAM).await?;
+        let ctl = unguarded.ctl.id().expect("it runs");
+        let guard = std::fs::read_to_string(format!("/proc/{ctl}/task/{ctl}/children"))?;
+        // SAFETY: the call takes no pointers, and the guard runs as long as the script.
+        unsafe { libc::kill(guard.trim().parse()?, libc::SIGKILL) };
+        assert_eq!(unguarded.end().await?, Some(128 + libc::SIGKILL));
+        assert_eq!(client.get("job").await?, None);
+
+        // The guard stops the job of a paused `lock` before the lock is free.
+        let paused = Holder::start(cluster, "true", "exec cat").await?;
+        let ctl = paused.ctl.id().expect("it runs");
+        paused.signal(libc::SIGSTOP);
+        let guard = std::fs::read_to_string(format!("/proc/{ctl}/task/{ctl}/children"))?;
+        let has_ended = format!("grep -q '^State:.Z' /proc/{}/status", guard.trim());
+        assert!(
+            cluster
+                .ctl(&["lock", "job", "--", "sh", "-c", &has_ended])
+                .status
+                .success()
+        );
+        paused.signal(libc::SIGCONT);
+        assert_eq!(paused.end().await?, Some(75));
+
+        let daemon = "sleep 600 >/dev/null 2>&1 & echo $!";
+        let daemon = cluster.ctl_ok(&[
+            "lock",
+            "job",
+            "--leave-background",
+            "--",
+            "sh",
+            "-c",
+            daemon,
+        ]);
+        // SAFETY: the call takes no pointers, and the process sleeps until now.
+        assert_eq!(
+            unsafe { libc::kill(daemon.trim().parse()?, libc::SIGKILL) },
+            0
+        );
+        assert_eq!(client.get("job").await?, None);
+        Ok(())
+    });
+}
+
+/// Runs a script under the lock, on a new terminal and with redirected output. Returns the terminal's keyboard.
+fn on_terminal(cluster: &Cluster, script: &str) -> io::Result<(Child, File)> {
+    let (mut keyboard, mut device) = (0, 0);
+    // SAFETY: the pointers are valid or optional, and the new descriptors have no other owner.
+    let (keyboard, device) = unsafe {
+        assert_eq!(
+            libc::openpty(
+                &raw mut keyboard,
+                &raw mut device,
+                null_mut(),
+                null(),
+                null()
+            ),
+            0
+        );
+        (File::from_raw_fd(keyboard), File::from_raw_fd(device))
+    };
+    let mut command = Command::new(cluster.binary());
+    command
+        .args([
+            "-u",
+            &cluster.placements()[0],
+            "lock",
+            "job",
+            "--",
+            "sh",
+            "-c",
+            script,
+        ])
+        .stdin(device)
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    // SAFETY: the calls are async-signal-safe.
+    unsafe {
+        command.pre_exec(|| {
+            libc::setsid();
+            libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0);
+            Ok(())
+        });
+    }
+    Ok((command.spawn()?, keyboard))
+}
+
+#[test]
+fn a_job_can_prompt_and_ctrl_c_ends_all_its_processes() {
+    with_raw_client(async |cluster, client| {
+        // The second program ignores SIGINT, as all do that a shell starts in the background.
+        let script = "read answer </dev/tty; (echo $answer; exec sleep 600) & read more </dev/tty";
+        let (mut ctl, mut keyboard) = on_terminal(cluster, script)?;
+        let mut lines = BufReader::new(ctl.stdout.take().expect("a pipe")).lines();
+        keyboard.write_all(b"password\n")?;
+        assert_eq!(lines.next_line().await?.as_deref(), Some("password"));
+        keyboard.write_all(b"\x03")?;
+        assert_eq!(lines.next_line().await?, None);
+        assert_eq!(ctl.wait().await?.signal(), Some(libc::SIGINT));
+        assert_eq!(client.get("job").await?, None);
         Ok(())
     });
 }
