@@ -3,6 +3,7 @@
 //! They form a single program, because each additional one would link the whole product again.
 
 mod accidents;
+mod applications;
 mod backup;
 mod chaos;
 mod compat;

@@ -12,7 +12,7 @@ mod stream;
 mod tikv;
 mod wire;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -103,6 +103,8 @@ pub(crate) struct World {
     pub(crate) wrong_hints: BTreeMap<usize, usize>,
     /// Number of leader queries that members received.
     pub(crate) members_asked: usize,
+    /// The stores whose addresses were looked up.
+    pub(crate) stores_asked: BTreeSet<u64>,
     /// The region lookups so far, each with the key format that the client declared.
     pub(crate) lookups: Vec<Option<String>>,
     /// Notified whenever a store or placement receives a request or a stream.

@@ -7,6 +7,7 @@ mod fake;
 mod in_process;
 mod members;
 mod page;
+mod replicas;
 mod scans;
 mod spans;
 mod splits;

@@ -124,8 +124,10 @@ impl Pd for Member {
         &self,
         request: Request<pdpb::GetStoreRequest>,
     ) -> Result<Response<pdpb::GetStoreResponse>, Status> {
-        let world = self.lead()?;
+        let mut world = self.lead()?;
         let id = request.into_inner().store_id;
+        world.stores_asked.insert(id);
+        world.came.notify_waiters();
         let address = world.addresses.get(&id).cloned().unwrap_or_default();
         Ok(Response::new(pdpb::GetStoreResponse {
             header: header(),
