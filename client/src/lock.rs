@@ -28,7 +28,8 @@
 //! * A lock is neither shared nor reentrant.
 //! * An outage shorter than 0.45 TTL loses no lock. Without placement, locks are renewed but not acquired.
 //! * A region's new leader may have a clock that is ahead, so a lock can end early. Fencing still holds.
-//! * Fenced writes to other regions take turns on the lock's key. Keep a busy lock beside its data.
+//! * Fenced writes to other regions take turns on the lock's key. One whose turn does not come within three
+//!   quarters of its deadline fails as busy. Keep a busy lock beside its data.
 //! * An MVCC transaction cannot include the key. Store the token in a transactional key, and compare it
 //!   after `get_for_update`.
 //! * Any user who may write the key can break the lock.
@@ -36,6 +37,7 @@
 
 mod acquire;
 mod dropped;
+mod fenced;
 mod holder;
 mod key;
 mod lease;
@@ -49,8 +51,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::channel::oneshot;
 use thiserror::Error as ThisError;
-use tinykv_command::steps::Expected;
-use tinykv_mutants::{Mutant, planted};
 
 use crate::{Error, Expect, RawClient, WriteBatch};
 use lease::Lease;
@@ -202,36 +202,8 @@ impl Lock {
     ///
     /// # Errors
     /// Returns [`LockError::Lost`] if the lock is no longer held.
-    pub async fn write_if(
-        &self,
-        mut expected: Expect,
-        batch: WriteBatch,
-    ) -> Result<bool, LockError> {
-        let (client, key) = (&self.lease.key.client, self.lease.key.name.clone());
-        if batch.contains(&key) {
-            return Err(Error::bad_request("a fenced write must not change the lock's key").into());
-        }
-        let (stored, has_others) = (self.lease.stored(), !expected.0.is_empty());
-        let held = Expected {
-            key: key.clone(),
-            value: Some(stored.clone()),
-        };
-        let is_checked_earlier = planted(Mutant::FenceCheckedEarlier)
-            && client
-                .write_if(Expect(vec![held.clone()]), WriteBatch::new())
-                .await?;
-        expected.0.extend((!is_checked_earlier).then_some(held));
-        if !self.is_lost() {
-            if client.write_if(expected, batch).await? {
-                return Ok(true);
-            }
-            // A lock's value never returns, so if the key still has it, another key has differed.
-            if has_others && client.get(key.clone()).await? == Some(stored.payload) {
-                return Ok(false);
-            }
-        }
-        self.lease.end();
-        Err(LockError::Lost { key })
+    pub async fn write_if(&self, expected: Expect, batch: WriteBatch) -> Result<bool, LockError> {
+        fenced::write_if(&self.lease, expected, batch).await
     }
 
     /// Returns the time until the lock counts as [lost](Lock::lost), unless it is renewed.

@@ -9,8 +9,10 @@ use parking_lot::Mutex;
 use tinykv_command::steps::When;
 use tinykv_command::value::StoredValue;
 use tinykv_mutants::{Mutant, planted};
+use tokio::sync::Semaphore;
 use tracing::warn;
 
+use super::fenced::WRITES_AT_ONCE;
 use super::key::LockKey;
 use super::{LockError, Loss, Token};
 use crate::Error;
@@ -33,6 +35,8 @@ pub(super) struct Lease {
     ttl: Duration,
     renewal: Mutex<Renewal>,
     is_released: AtomicBool,
+    /// The queue of [fenced](super::fenced) writes to other regions.
+    pub(super) turns: Semaphore,
 }
 
 /// The last acknowledged renewal.
@@ -64,6 +68,7 @@ impl Lease {
                 loss: Loss::Stalled,
             }),
             is_released: AtomicBool::new(false),
+            turns: Semaphore::new(WRITES_AT_ONCE),
         }
     }
 

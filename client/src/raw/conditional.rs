@@ -107,7 +107,15 @@ impl RawClient {
     /// # }
     /// ```
     pub async fn write_if(&self, expected: Expect, batch: WriteBatch) -> Result<bool, Error> {
-        let (Expect(expected), deadline) = (expected, self.deadline());
+        self.write_if_until(expected, batch, self.deadline()).await
+    }
+
+    pub(crate) async fn write_if_until(
+        &self,
+        Expect(expected): Expect,
+        batch: WriteBatch,
+        deadline: Duration,
+    ) -> Result<bool, Error> {
         expected.iter().try_for_each(|it| check_key(&it.key))?;
         let sizes = expected
             .iter()

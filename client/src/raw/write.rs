@@ -62,8 +62,8 @@ impl WriteBatch {
         self.writes.is_empty()
     }
 
-    pub(crate) fn contains(&self, key: &Bytes) -> bool {
-        self.writes.iter().any(|(written, ..)| written == key)
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.writes.iter().map(|(key, ..)| key)
     }
 
     /// Checks the limits of a request that has `bytes` beside this batch.

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use tinykv_client::lock::{LockError, LockOptions, Loss};
 use tinykv_client::{AnyError, Error, Expect, Scan, WriteBatch};
 use tinykv_cluster::Node;
@@ -37,6 +37,29 @@ fn renewals_fail_no_queued_fenced_write() {
             renewed = renewals => renewed?,
         }
         assert_eq!(client.count_prefix("rows/").await?, 60);
+        Ok(())
+    });
+}
+
+#[test]
+fn more_fenced_writes_than_can_commit_in_time_fail_unsent_and_keep_the_lock() {
+    with_cluster(1, async |_, builder| {
+        let client = builder.deadline(Duration::from_secs(12)).connect().await?;
+        let lock = client
+            .lock("lock", LockOptions::new().ttl(Duration::from_secs(8)))
+            .await?;
+        let writes =
+            (0..10_000).map(|it| lock.write(WriteBatch::new().put(format!("rows/{it}"), "1")));
+        let results = join_all(writes).await;
+        for error in results.iter().filter_map(|it| it.as_ref().err()) {
+            assert!(
+                error.to_string().contains("too many fenced writes"),
+                "{error}"
+            );
+        }
+        let written = results.iter().filter(|it| it.is_ok()).count();
+        assert_eq!(client.count_prefix("rows/").await?, written as u64);
+        assert!(written > 0 && !lock.is_lost());
         Ok(())
     });
 }

@@ -4,12 +4,13 @@
 //! polls. With placement, all other calls must succeed. Without it, they must end in time.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use futures::poll;
-use tinykv_client::lock::LockOptions;
+use tinykv_client::lock::{Lock, LockOptions};
 use tinykv_client::watch::Watch;
 use tinykv_client::{
     AnyError, ClientBuilder, Expect, Options, RawClient, ReadFrom, Scan, TransactionClient,
@@ -22,7 +23,7 @@ use tokio::time::timeout;
 
 use super::PATIENCE;
 
-const KINDS: u64 = 21;
+const KINDS: u64 = 22;
 /// The number of calls in each of a seed's two waves. The second starts when the first has ended or stopped.
 const WAVE_CALLS: [u64; 2] = [40, 8];
 /// Eight of these fill a connection's upload window, and four its flow-control window.
@@ -38,6 +39,7 @@ type Call = BoxFuture<'static, Result<(), AnyError>>;
 struct Clients {
     raw: RawClient,
     transactional: TransactionClient,
+    lock: Arc<Lock>,
     deadline: Duration,
 }
 
@@ -46,6 +48,7 @@ impl Clients {
         Clients {
             raw: self.raw.with_options(Options { deadline }),
             transactional: self.transactional.with_options(Options { deadline }),
+            lock: Arc::clone(&self.lock),
             deadline,
         }
     }
@@ -78,6 +81,7 @@ impl Clients {
             15 => drop(client.snapshot().await?.get_many(["a", "z"]).await?),
             16 => drop(client.history().await?),
             17 => client.settle().await,
+            18 => self.lock.write(both()).await?,
             _ => Box::pin(self.transact(kind, &own)).await?,
         }
         Ok(())
@@ -85,7 +89,7 @@ impl Clients {
 
     async fn transact(&self, kind: u64, own: &str) -> Result<(), AnyError> {
         let client = &self.transactional;
-        if kind == 18 {
+        if kind == 21 {
             // The keys are in two regions, so the commit locks them for other callers.
             let run = client.transaction(async |it| {
                 it.put("a", "1");
@@ -143,8 +147,14 @@ async fn run(clients: &Clients, seed: u64) -> Vec<String> {
             );
             let polls = (wave == 0 && !random.chance(4)).then(|| 1 + random.below(1 + seed % 7));
             let is_dropped = random.chance(4);
-            // A lock makes several calls, and each has the deadline.
-            let limit = clients.deadline * if kind == 11 { 3 } else { 1 } + SLACK;
+            let limit = SLACK
+                + match kind {
+                    // An acquisition makes several calls, and each has the deadline.
+                    11 => 3 * clients.deadline,
+                    // A held lock keeps the deadline of the client that has acquired it.
+                    18 => PATIENCE,
+                    _ => clients.deadline,
+                };
             let ended = async move {
                 match polls {
                     Some(polls) => Ok(poll_at_most(call, polls).await.filter(|_| !is_dropped)),
@@ -176,8 +186,13 @@ fn calls_end_in_time_beside_others_that_are_paused_or_dropped() {
             scenario::start(Cluster::new(crate::binary(), 1, 1).expect("a plan")).await?;
         split(&cluster.placements(), &["m"], PATIENCE).await?;
         let builder = ClientBuilder::new(cluster.placements().join(",")).deadline(PATIENCE);
+        let raw = builder.clone().connect().await.expect("a client");
+        let held = raw
+            .lock("held", LockOptions::new().ttl(10 * PATIENCE))
+            .await;
         let clients = Clients {
-            raw: builder.clone().connect().await.expect("a client"),
+            raw,
+            lock: Arc::new(held.expect("it is free")),
             transactional: builder.connect_transactional().await.expect("a client"),
             deadline: PATIENCE,
         };
@@ -196,7 +211,7 @@ fn calls_end_in_time_beside_others_that_are_paused_or_dropped() {
         let process = cluster.process_id(member).expect("it runs");
         // SAFETY: the call takes no pointers, and the child has not been reaped.
         unsafe { libc::kill(process.cast_signed(), libc::SIGSTOP) };
-        for seeds in [[32, 35, 39], [53, 57, 62]] {
+        for seeds in [[33, 36, 43], [55, 59, 63]] {
             let errors = join_all(seeds.map(|seed| run(&clients, seed)))
                 .await
                 .concat();
