@@ -80,8 +80,12 @@ impl Committer {
     async fn run_steps(&mut self, end: Duration) -> Result<Timestamp, TransactionError> {
         let holder = self.held.holder.clone();
         let cluster = &holder.cluster;
-        let mut resolver =
-            LockResolver::new(cluster, Requester::Writer(holder.start), self.deadline);
+        let requester = if self.validation.is_empty() {
+            Requester::Writer(holder.start)
+        } else {
+            Requester::SerializableWriter(holder.start)
+        };
+        let mut resolver = LockResolver::new(cluster, requester, self.deadline);
         let mut commit = Commit::default();
         loop {
             // Boxed steps: a one-phase commit does not carry and copy their state.

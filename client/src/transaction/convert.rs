@@ -14,6 +14,7 @@ pub(crate) fn lock_from_proto(info: kvrpcpb::LockInfo) -> Lock {
         primary: info.primary_lock,
         start: Timestamp(info.lock_version),
         ttl_ms: info.lock_ttl,
+        is_pessimistic: info.lock_type == kvrpcpb::Op::PessimisticLock as i32,
     }
 }
 

@@ -126,6 +126,7 @@ impl Holder {
             primary: self.primary.clone(),
             start: self.start,
             ttl_ms: 0,
+            is_pessimistic: false,
         };
         let (no_reader, always) = (Timestamp::ZERO, Timestamp::MAX);
         self.cluster

@@ -38,7 +38,9 @@ impl LockResolver {
             deadline,
             ignored: match requester {
                 Requester::Validator { start, .. } => vec![start.0],
-                Requester::Reader(_) | Requester::Writer(_) => Vec::new(),
+                Requester::Reader(_) | Requester::Writer(_) | Requester::SerializableWriter(_) => {
+                    Vec::new()
+                }
             },
             committed: Vec::new(),
             backoff: cluster.driver.backoff(),

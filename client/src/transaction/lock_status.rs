@@ -25,6 +25,8 @@ pub struct Lock {
     pub(crate) start: Timestamp,
     /// The lock's TTL, measured from `start`. The client may extend it on the primary key.
     pub(crate) ttl_ms: u64,
+    /// Whether it is a pessimistic lock, whose transaction may still read other keys.
+    pub(crate) is_pessimistic: bool,
 }
 
 impl Lock {
@@ -65,6 +67,8 @@ pub(crate) enum Requester {
     Reader(Timestamp),
     /// A writer with this start timestamp, which needs to lock the key itself.
     Writer(Timestamp),
+    /// A writer that will repeat its reads. Readers wait for the locks that it already has.
+    SerializableWriter(Timestamp),
     /// A transaction that holds its locks, and repeats its reads at its commit timestamp.
     Validator { start: Timestamp, commit: Timestamp },
 }
@@ -93,7 +97,7 @@ impl Requester {
             | Requester::Validator {
                 commit: version, ..
             } => version,
-            Requester::Writer(_) => Timestamp::ZERO,
+            Requester::Writer(_) | Requester::SerializableWriter(_) => Timestamp::ZERO,
         }
     }
 
@@ -135,9 +139,14 @@ impl Requester {
             }
             // The older transaction is about to change what this one has read, so a wait rarely helps.
             Requester::Validator { start, .. } if lock.start < start => Decision::GiveUp,
-            Requester::Writer(start) if lock.start < start && waited >= WAIT_FOR_OLDER => {
+            _ if waited < WAIT_FOR_OLDER => Decision::Wait,
+            Requester::Writer(start) | Requester::SerializableWriter(start)
+                if lock.start < start =>
+            {
                 Decision::GiveUp
             }
+            // The lock's transaction may be a reader that waits for this one, and no store detects that cycle.
+            Requester::SerializableWriter(_) if lock.is_pessimistic => Decision::GiveUp,
             _ => Decision::Wait,
         }
     }
@@ -157,6 +166,7 @@ mod tests {
             primary: Bytes::from("primary"),
             start: NOW.before(Duration::from_millis(age_ms)),
             ttl_ms: 1_000,
+            is_pessimistic: false,
         }
     }
 
@@ -184,6 +194,24 @@ mod tests {
         assert_eq!(decide(Fate::Committed(commit)), finished);
         assert_eq!(decide(Fate::RolledBack), Decision::Resolve(None));
         assert_eq!(decide(Fate::Forgotten), Decision::Resolve(None));
+    }
+
+    #[test]
+    fn a_serializable_commit_yields_to_a_younger_pessimistic_lock() {
+        let start = NOW.before(Duration::from_millis(5));
+        for (writer, is_pessimistic, expected) in [
+            (Requester::SerializableWriter(start), true, Decision::GiveUp),
+            (Requester::SerializableWriter(start), false, Decision::Wait),
+            (Requester::Writer(start), true, Decision::Wait),
+        ] {
+            let younger = Lock {
+                is_pessimistic,
+                ..lock(0)
+            };
+            let open = Fate::Open { is_later: false };
+            assert_eq!(writer.decide(&younger, open, NOW, SHORT), Decision::Wait);
+            assert_eq!(writer.decide(&younger, open, NOW, WAIT_FOR_OLDER), expected);
+        }
     }
 
     #[test]

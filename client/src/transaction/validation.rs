@@ -21,6 +21,7 @@
 //!   they could push the commit instead, steady readers would invalidate every timestamp.
 //! * It waits for the locks of younger transactions, and fails on those of older ones. Of several
 //!   that wait for each other, the oldest commits.
+//! * Its prewrite waits only briefly for a pessimistic lock, whose transaction may be one of those readers.
 
 use std::time::Duration;
 

@@ -110,6 +110,7 @@ fn a_commit_that_yields_to_a_lock_is_ended_before_a_retry() {
         primary: key.clone(),
         start: Timestamp(1),
         ttl_ms: 1,
+        is_pessimistic: false,
     };
     for (fate, is_committed) in [
         (Fate::RolledBack, false),

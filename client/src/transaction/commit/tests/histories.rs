@@ -201,6 +201,7 @@ impl Client {
                     primary,
                     start,
                     ttl_ms: 0,
+                    is_pessimistic: false,
                 };
                 let ask = move |store: &mut Store| {
                     store.fate(&own, Timestamp::ZERO, Timestamp::MAX, true)

@@ -70,6 +70,7 @@ impl Locked {
             primary: self.primary.clone(),
             start: self.start,
             ttl_ms: TTL_MS,
+            is_pessimistic: false,
         }
     }
 }
