@@ -84,6 +84,11 @@ pub mod testing;
 #[doc(hidden)]
 pub mod simulation;
 
+/// Compiles the README's program.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
 /// The steps of a transaction's commit, without I/O. Public only for the simulator.
 #[doc(hidden)]
 pub mod commit {
