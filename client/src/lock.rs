@@ -119,9 +119,9 @@ pub enum LockError {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Loss {
-    /// Renewals failed until the time was up. This is the last one's error.
+    /// Renewals failed until the time was up. This is the first one's error.
     RenewalFailed(Error),
-    /// No renewal was sent or received in time, because the program was paused or its runtime was blocked.
+    /// No renewal was sent or ended in time, because the program was paused or its runtime was blocked.
     Stalled,
     /// The key has expired, or another program has changed it.
     KeyChanged,

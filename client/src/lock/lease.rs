@@ -24,6 +24,8 @@ use crate::routing::Point;
 const LEASE_PERCENT: u32 = 70;
 /// A renewal is due after this part of the TTL.
 const RENEWAL_PERCENT: u32 = 25;
+/// The first attempt of a renewal may take this part of the remaining lease.
+const FIRST_ATTEMPT_PERCENT: u32 = 80;
 /// The interval at which a holder looks up the replicas of its region.
 const REPLICAS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -147,14 +149,24 @@ impl Lease {
             driver
                 .sleep_until(driver.now() + self.time_left().saturating_sub(margin))
                 .await;
-            if self.time_left().is_zero() {
+            let time_left = self.time_left();
+            if time_left.is_zero() {
                 return;
             }
-            match self.renew().await {
+            // The first failure is the cause of a loss, so it has to be known before the lease ends.
+            let has_failed = matches!(self.renewal.lock().loss, Loss::RenewalFailed(_));
+            let limit = if has_failed {
+                time_left
+            } else {
+                time_left * FIRST_ATTEMPT_PERCENT / 100
+            };
+            match self.renew(driver.now() + limit).await {
                 Ok(true) => backoff = driver.backoff(),
                 Err(LockError::Call(error)) => {
                     warn!(token = %self.token, cause = %error.summary(), "the renewal of a lock failed");
-                    self.renewal.lock().loss = Loss::RenewalFailed(error);
+                    if !has_failed && !self.time_left().is_zero() {
+                        self.renewal.lock().loss = Loss::RenewalFailed(error);
+                    }
                     driver.sleep_until(driver.now() + backoff.next_wait()).await
                 }
                 Ok(false) | Err(_) => self.end(),
@@ -172,14 +184,14 @@ impl Lease {
     }
 
     /// Returns whether the lease was extended.
-    async fn renew(&self) -> Result<bool, LockError> {
+    async fn renew(&self, deadline: Duration) -> Result<bool, LockError> {
         let (driver, value) = (&self.key.client.driver, self.stored().payload);
         let when = if planted(Mutant::RenewalUnconditional) {
             When::Always
         } else {
             When::IfIs(value.clone())
         };
-        let (sent_at, deadline) = (driver.uptime(), driver.now() + self.time_left());
+        let sent_at = driver.uptime();
         // A renewal is safe to resend, so it leaves a silent store as early as a read does.
         let renewed = self.key.put(when, value, self.ttl, Access::Read, deadline);
         let (true, Some(entry)) = renewed.await? else {
