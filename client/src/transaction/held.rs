@@ -136,17 +136,20 @@ impl Holder {
 
     /// Removes the pessimistic locks of sorted keys. If this fails, clients that encounter them do so.
     async fn unlock(&self, keys: &[Bytes]) {
-        if keys.is_empty() {
-            return;
+        if !keys.is_empty()
+            && let Ok(now) = self.cluster.now(self.cluster.deadline()).await
+        {
+            self.unlock_as_of(keys, now).await;
         }
+    }
+
+    /// Like `unlock`, but keeps the locks that were requested at a later timestamp.
+    pub(super) async fn unlock_as_of(&self, keys: &[Bytes], as_of: Timestamp) {
         let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
-        let Ok(now) = self.cluster.now(deadline).await else {
-            return;
-        };
         let request = |keys: &[Bytes]| kvrpcpb::PessimisticRollbackRequest {
             context: self.context(),
             start_version: self.start.0,
-            for_update_ts: now.0,
+            for_update_ts: as_of.0,
             keys: keys.to_vec(),
         };
         let _may_stay = driver

@@ -39,8 +39,8 @@ struct Inner {
     /// `None` under snapshot isolation.
     reads: Option<Arc<Mutex<Reads>>>,
     mode: Mode,
-    /// The [cause](TransactionError::retry_cause) if a pessimistic lock has failed in a way that a retry can cure.
-    conflict: OnceLock<&'static str>,
+    /// The first error of a pessimistic lock that a retry can cure.
+    conflict: OnceLock<TransactionError>,
     /// `None` before the first pessimistic lock, and once the commit has started.
     reservations: Mutex<Option<Box<PessimisticLocks>>>,
 }
@@ -82,7 +82,7 @@ impl Transaction {
 
     /// Returns the cause if a call has failed with a conflict. A plain read does so only at the deadline.
     pub(crate) fn conflict(&self) -> Option<&'static str> {
-        self.open.conflict.get().copied()
+        self.open.conflict.get()?.retry_cause()
     }
 
     /// Returns the cause for running a closure again after its error. In a serializable transaction, any
@@ -135,8 +135,8 @@ impl Transaction {
             Mode::Optimistic => self.open.snapshot.get(key.clone()).await?,
             Mode::Pessimistic => {
                 let locked = Box::pin(self.lock_pessimistically(&key)).await;
-                if let Some(cause) = locked.as_ref().err().and_then(|it| it.retry_cause()) {
-                    self.open.conflict.get_or_init(|| cause);
+                if let Some(error) = locked.as_ref().err().filter(|it| it.is_retryable()) {
+                    self.open.conflict.get_or_init(|| error.clone());
                 }
                 locked?
             }
@@ -240,7 +240,17 @@ impl Transaction {
         let mutations: Vec<Mutation> = writes.finish()?.into_iter().map(stored).collect();
         let held = match (reservations, choose_primary(&mutations)) {
             (_, None) => return Ok(Some(self.timestamp())),
-            (Some(reservations), _) => reservations.finish(&mutations).map_err(own)?,
+            (Some(reservations), _) => {
+                // The failure of a lock says more than its absence.
+                let explain = |error| {
+                    self.open
+                        .conflict
+                        .get()
+                        .cloned()
+                        .unwrap_or_else(|| own(error))
+                };
+                reservations.finish(&mutations).map_err(explain)?
+            }
             (None, Some(primary)) => LockSet::new(self.holder(primary)),
         };
         let validation = self.validation(&mutations)?;
@@ -255,6 +265,7 @@ impl Transaction {
     async fn lock_pessimistically(&self, key: &Bytes) -> Result<Option<Bytes>, TransactionError> {
         let cluster = self.open.snapshot.cluster();
         let (stored, deadline) = (cluster.keyspace().add_prefix(key), cluster.deadline());
+        let before = self.snapshot();
         let request = (self.open.reservations.lock())
             .get_or_insert_with(|| Box::new(PessimisticLocks::new(self.holder(&stored))))
             .request(stored.clone(), deadline);
@@ -262,7 +273,8 @@ impl Transaction {
             .await
             .map_err(|it| cluster.keyspace().strip_error_prefix(it))?;
         if let Some(reads) = &self.open.reads {
-            validation::advance(reads, &self.open.snapshot, (key, &grant), deadline).await?;
+            let times = (self.timestamp(), deadline);
+            validation::advance(reads, &before, (key, &grant), times).await?;
         }
         if let Some(locks) = &mut *self.open.reservations.lock() {
             locks.on_granted(stored, grant.as_of);

@@ -33,7 +33,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use super::pessimistic::Grant;
 use super::reads::{Digest, Read, Reads};
-use super::{Snapshot, TransactionError};
+use super::{Snapshot, Timestamp, TransactionError};
 use crate::range::Scan;
 
 /// Maximum number of scans and batches of keys in flight.
@@ -46,36 +46,44 @@ pub(super) struct Validation {
     reads: Vec<Read>,
 }
 
-/// Adds the value of a pessimistic lock to the reads of the transaction that began at `start`. If the value
-/// may be newer than the reads, those first move to the lock's timestamp.
+/// Adds the value of a pessimistic lock to the reads of the transaction that began at `start`. `before` is its
+/// snapshot from before the lock's request. If the value may be newer than the reads, those first move to the
+/// lock's timestamp.
 ///
 /// # Errors
 /// Fails if one of the reads has another result there. They then stay at their timestamp.
 pub(super) async fn advance(
     reads: &Mutex<Reads>,
-    start: &Snapshot,
+    before: &Snapshot,
     (key, grant): (&Bytes, &Grant),
-    deadline: Duration,
+    (start, deadline): (Timestamp, Duration),
 ) -> Result<(), TransactionError> {
-    let snapshot = start
-        .at(grant.as_of)
-        .for_validation(start.timestamp(), deadline);
-    let mut validated = None;
+    // The key had the lock's value at `target`, and the reads had theirs there if `validated` counts them all.
+    let (mut target, mut validated) = (grant.as_of.max(before.timestamp()), None);
     loop {
         let validation = {
             let mut reads = reads.lock();
-            // Other calls of the transaction may have returned further results meanwhile.
             if validated == Some(reads.results) {
-                reads.version = reads.version.max(grant.as_of);
+                reads.version = reads.version.max(target);
             }
-            if reads.version >= grant.as_of || planted(Mutant::LockNewerThanSnapshot) {
+            if reads.version == target || planted(Mutant::LockNewerThanSnapshot) {
                 reads.on_locked(key.clone(), grant.value.as_ref());
                 return Ok(());
             }
-            validated = Some(reads.results);
-            Validation::of(&reads, |_| false)?
+            if reads.version < target {
+                validated = Some(reads.results);
+                Validation::of(&reads, |_| false)?
+            } else {
+                // Another call has moved the reads further, and this lock may have expired meanwhile.
+                target = reads.version;
+                let (seed, value) = (reads.seed, reads.seed.with(&grant.value));
+                let reads = vec![Read::Keys(vec![(key.clone(), value)])];
+                Validation { seed, reads }
+            }
         };
-        validation.run(&snapshot).await?;
+        validation
+            .run(&before.at(target).for_validation(start, deadline))
+            .await?;
     }
 }
 

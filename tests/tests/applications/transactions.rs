@@ -81,6 +81,41 @@ fn a_transaction_can_skip_a_busy_key_unless_it_needs_it() {
 }
 
 #[test]
+fn a_skipped_key_is_not_taken_when_it_becomes_free() {
+    with_cluster(1, async |_, builder| {
+        let client = builder.connect_transactional().await?;
+        let (busy, skipping) = (
+            client.begin_pessimistic().await?,
+            client.begin_pessimistic().await?,
+        );
+        busy.get_for_update("job").await?;
+        skipping.get_for_update("own").await?;
+        assert!(
+            timeout(Duration::from_millis(100), skipping.get_for_update("job"))
+                .await
+                .is_err()
+        );
+        busy.rollback();
+        client.settle().await;
+        // The cancelled request still waits at the store, and is first in line.
+        let third = client.with_options(Options {
+            deadline: PATIENCE / 2,
+        });
+        third
+            .begin_pessimistic()
+            .await?
+            .get_for_update("job")
+            .await?;
+
+        // The same transaction can come back for the key.
+        skipping.get_for_update("job").await?;
+        skipping.put("job", "done");
+        skipping.commit().await?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_commit_validates_its_keys_in_batches_and_traces_its_retry() {
     with_cluster(1, async |_, builder| {
         let client = builder.connect_transactional().await?.serializable();

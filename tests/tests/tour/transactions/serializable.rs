@@ -94,7 +94,10 @@ fn a_commit_fails_exactly_if_one_of_its_reads_has_changed() {
                 Err(TransactionError::ReadConflict { .. })
             ));
             writer.put("k100", "late");
-            assert!(writer.commit().await.is_err_and(|it| it.is_retryable()));
+            assert!(matches!(
+                writer.commit().await,
+                Err(TransactionError::ReadConflict { .. })
+            ));
         }
         Ok(())
     });
