@@ -180,6 +180,42 @@ fn the_lock_lasts_as_long_as_any_process_of_the_job() {
     });
 }
 
+#[test]
+fn locks_nest_without_doubling_signals_or_waiting_for_themselves() {
+    with_raw_client(async |cluster, _| {
+        let lock = format!(
+            "{} -u {} lock",
+            cluster.binary().display(),
+            cluster.placements()[0]
+        );
+        let run = |script: String| {
+            let status = std::process::Command::new("bash")
+                .args(["-c", &script])
+                .status();
+            status.map(|it| it.code())
+        };
+        assert_eq!(run(format!("{lock} job -- {lock} job -- true"))?, Some(75));
+        assert_eq!(
+            run(format!("trap '' CHLD; exec {lock} job -- sh -c 'exit 7'"))?,
+            Some(7)
+        );
+
+        // A second SIGTERM would end the script before its input does.
+        let script = "trap 'trap - TERM; echo stopping; read line; exit 9' TERM; echo $TINYKV_LOCK_TOKEN; read line";
+        let script = format!(
+            "exec {lock} inner -- sh -c \"{}\"",
+            script.replace('$', "\\$")
+        );
+        let mut nested = Holder::run(cluster, &script).await?;
+        nested.signal(libc::SIGTERM);
+        nested.output.read_line(&mut String::new()).await?;
+        assert_eq!(run(format!("{lock} inner --wait=500ms -- true"))?, Some(75));
+        drop(nested.input.take());
+        assert_eq!(nested.end().await?, Some(9));
+        Ok(())
+    });
+}
+
 /// Runs a script under the lock, on a new terminal and with redirected output. Returns the terminal's keyboard.
 fn on_terminal(cluster: &Cluster, script: &str) -> io::Result<(Child, File)> {
     let (mut keyboard, mut device) = (0, 0);
@@ -228,6 +264,8 @@ fn a_job_can_prompt_and_ctrl_c_ends_all_its_processes() {
     with_raw_client(async |cluster, client| {
         // The second program ignores SIGINT, as all do that a shell starts in the background.
         let script = "read answer </dev/tty; (echo $answer; exec sleep 600) & read more </dev/tty";
+        // This one suspends itself first, as `less` does after Ctrl-Z.
+        let script = &format!("exec env --default-signal=TSTP sh -c 'kill -TSTP $$; {script}'");
         let (mut ctl, mut keyboard) = on_terminal(cluster, script)?;
         let mut lines = BufReader::new(ctl.stdout.take().expect("a pipe")).lines();
         keyboard.write_all(b"password\n")?;

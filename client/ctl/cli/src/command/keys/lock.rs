@@ -20,15 +20,21 @@ use job::{Job, JobOptions};
 /// The exit code if the lock was not acquired or was lost: `EX_TEMPFAIL` of sysexits.h.
 const TEMPORARY_FAILURE: u8 = 75;
 
+/// The environment variable in which a job finds its fencing token.
+const TOKEN_VARIABLE: &str = "TINYKV_LOCK_TOKEN";
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The lock is held until the command and all processes that it has started have ended. They get this
-program's signals, and can use the terminal. If the lock is lost or this program is paused, they get
-SIGTERM, and SIGKILL a tenth of the TTL later. If this program is killed, so are they.
+The lock is held until the command and all processes that it has started have ended. All of them get
+this program's SIGINT, SIGQUIT and SIGTERM; the command's process group also gets SIGHUP, SIGUSR1, SIGUSR2
+and SIGALRM. The job can use the terminal, but Ctrl-Z does not suspend it. If the lock is lost or this
+program is paused, the job gets SIGTERM, and SIGKILL a tenth of the TTL later. If this program is killed,
+so is the job.
 
 Two jobs can still overlap if the whole machine pauses, if a process of the job belongs to another user
 (sudo) or was started by a service (docker, ssh), or if this program and its child job-guard are killed
-together. TINYKV_LOCK_TOKEN rises with each holder, so that other systems can refuse the earlier job.
+or paused together. TINYKV_LOCK_TOKEN rises with each holder, so that other systems can refuse the
+earlier job.
 
 Exit codes: the command's own; 75 if the wait ends or the lock is lost; 126 or 127 if the command
 cannot be started.")]
@@ -109,6 +115,10 @@ impl Lock {
             .await
         {
             Err(held @ LockError::Held { .. }) if !wait.is_zero() => {
+                if is_held_by_caller(client, &key).await {
+                    let label = "the `lock` that runs this one".to_owned();
+                    return Err(LockError::Held { key, label });
+                }
                 print_note(&format!("waiting: {held}"));
                 client.lock(key, options.wait(wait)).await
             }
@@ -141,6 +151,14 @@ impl Lock {
             (None, code) => Err(Failure::Exit(code)),
         }
     }
+}
+
+/// Returns whether this process is part of the job that holds the lock, so that it would wait for itself.
+async fn is_held_by_caller(client: &RawClient, key: &Bytes) -> bool {
+    let Ok(token) = std::env::var(TOKEN_VARIABLE) else {
+        return false;
+    };
+    matches!(client.holder(key.clone()).await, Ok(Some(it)) if it.token.to_string() == token)
 }
 
 fn seconds_or_zero(text: &str) -> Result<Duration, String> {

@@ -9,6 +9,7 @@
     reason = "the guard is a program of its own, without a runtime"
 )]
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::{FromRawFd, RawFd};
 use std::os::unix::net::UnixStream;
@@ -18,7 +19,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use libc::{SIGCONT, SIGINT, SIGKILL, SIGTERM, SIGTTIN, c_int, pid_t};
+use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, c_int, pid_t};
 use tinykv_console::output::print_note;
 
 use super::TEMPORARY_FAILURE;
@@ -39,6 +40,9 @@ const KILL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time after the command's end at which the guard names the processes that remain.
 const NOTE_DELAY: Duration = Duration::from_secs(1);
+
+/// The time that a program gets to suspend itself after Ctrl-Z, before it is continued.
+const RESUME_DELAY: Duration = Duration::from_millis(300);
 
 /// A SIGINT that arrives this soon after an interruption is the same Ctrl-C.
 const SAME_INTERRUPT: Duration = Duration::from_millis(300);
@@ -65,6 +69,8 @@ struct Guard {
     /// The time of the Ctrl-C that has ended the command, or was the first after its end.
     interrupted_at: Option<Instant>,
     note_at: Option<Instant>,
+    /// The time at which processes that have suspended themselves are continued.
+    resume_at: Option<Instant>,
 }
 
 /// Runs the guard, and returns the exit code for `lock`.
@@ -119,6 +125,7 @@ fn start() -> io::Result<(Guard, Receiver<Event>)> {
         is_lost: false,
         interrupted_at: None,
         note_at: None,
+        resume_at: None,
     };
     Ok((guard, events))
 }
@@ -189,12 +196,14 @@ impl Guard {
     fn on_time(&mut self, now: Instant) -> Duration {
         if self.kill_at.is_none() && now >= self.lease_end {
             (self.is_lost, self.kill_at) = (true, Some(now + self.plan.grace));
-            self.signal_all(SIGTERM);
+            self.forward(SIGTERM);
         }
         match self.kill_at {
             Some(at) if now < at => return at - now,
             Some(_) => {
-                self.signal_all(SIGKILL);
+                processes::descendants(&[])
+                    .iter()
+                    .for_each(|it| it.signal(SIGKILL));
                 return KILL_INTERVAL;
             }
             None => {}
@@ -202,15 +211,22 @@ impl Guard {
         if self.note_at.take_if(|at| *at <= now).is_some() {
             note_remaining(&processes::descendants(&[]));
         }
-        self.note_at.unwrap_or(self.lease_end).min(self.lease_end) - now
+        if self.resume_at.take_if(|at| *at <= now).is_some() {
+            print_note("tinykv-ctl: a job cannot be suspended while it holds a lock");
+            deliver(SIGCONT, |_| false);
+        }
+        let times = self.note_at.into_iter().chain(self.resume_at);
+        times.fold(self.lease_end, Instant::min) - now
     }
 
     fn on_order(&mut self, order: Order) {
         match order {
             Order::Lease(time) => self.lease_end = Instant::now() + time,
-            Order::Signal(signal) => self.signal_all(signal),
-            Order::TerminalSignal(signal) if self.plan.group.is_none() => self.signal_all(signal),
-            Order::TerminalSignal(signal) => self.signal_other_groups(signal),
+            Order::Signal(SIGTSTP) | Order::TerminalSignal(SIGTSTP) => self.resume_soon(),
+            Order::Signal(signal) => self.forward(signal),
+            Order::TerminalSignal(signal) => {
+                deliver(signal, |it| Some(it.group) != self.plan.group)
+            }
         }
         if self.code.is_some()
             && matches!(order, Order::Signal(SIGINT) | Order::TerminalSignal(SIGINT))
@@ -224,10 +240,17 @@ impl Guard {
             return;
         }
         if libc::WIFSTOPPED(status) {
-            if libc::WSTOPSIG(status) == SIGTTIN {
-                print_note(
+            // SAFETY: the call takes no pointers.
+            let has_own_group =
+                self.plan.group.is_some() && unsafe { libc::getpgid(child) } == child;
+            match libc::WSTOPSIG(status) {
+                SIGTTIN => print_note(
                     "tinykv-ctl: the command waits for the terminal, and keeps the lock; use `fg`",
-                );
+                ),
+                // No shell would take the terminal back. `suspend` in an interactive one uses SIGSTOP.
+                SIGTSTP => self.resume_soon(),
+                _ if has_own_group => self.resume_soon(),
+                _ => {}
             }
             return;
         }
@@ -258,30 +281,43 @@ impl Guard {
         }
     }
 
-    fn signal_all(&self, signal: c_int) {
-        // A signal to a group also reaches a process that is just being forked. The group's number is the
-        // job's own until the command has been reaped.
-        if self.plan.group.is_none() && self.code.is_none() {
-            // SAFETY: the call takes no pointers.
-            unsafe { libc::killpg(self.command, signal) };
-            return self.signal_other_groups(signal);
-        }
-        deliver(signal, |_| true);
+    fn resume_soon(&mut self) {
+        self.resume_at.get_or_insert(Instant::now() + RESUME_DELAY);
     }
 
-    /// Sends a signal to the processes that have left the command's group.
-    fn signal_other_groups(&self, signal: c_int) {
+    /// Sends a signal to the command's process group. One that asks the job to end goes to all its processes.
+    fn forward(&self, signal: c_int) {
+        let is_for_all = matches!(signal, SIGINT | SIGQUIT | SIGTERM);
         let group = self.plan.group.unwrap_or(self.command);
-        deliver(signal, |it| it.group != group);
+        // A signal to a group also reaches a process that is just being forked. The group's number is the
+        // job's own until the command has been reaped.
+        let is_sent_to_group = self.plan.group.is_none() && self.code.is_none();
+        if is_sent_to_group {
+            // SAFETY: the call takes no pointers.
+            unsafe { libc::killpg(group, signal) };
+        }
+        deliver(signal, |it| {
+            if it.group == group {
+                !is_sent_to_group
+            } else {
+                is_for_all
+            }
+        });
     }
 }
 
-/// Sends a signal to some of the job's processes. All then continue, because a stopped one would not act on it.
+/// Sends a signal to some of the job's processes, but not to those of a nested `lock`, which passes it on
+/// itself. All then continue, because a stopped one would not act on it.
 fn deliver(signal: c_int, is_recipient: impl Fn(&Process) -> bool) {
     let all = processes::descendants(&[]);
-    all.iter()
-        .filter(|it| is_recipient(it))
-        .for_each(|it| it.signal(signal));
+    let mut nested = BTreeSet::new();
+    for process in &all {
+        if process.name.as_bytes() == NAME.to_bytes() || nested.contains(&process.parent) {
+            nested.insert(process.id);
+        } else if is_recipient(process) {
+            process.signal(signal);
+        }
+    }
     all.iter().for_each(|it| it.signal(SIGCONT));
 }
 

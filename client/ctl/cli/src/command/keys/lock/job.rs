@@ -14,15 +14,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
-use libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, c_int, pid_t};
+use libc::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, c_int, pid_t};
 use tinykv_client::lock::Lock;
 use tinykv_console::signals::ignores_hang_up;
 use tokio::process::{Child, Command};
 
 use super::orders::{Order, Plan};
-use super::{guard, processes};
+use super::{TOKEN_VARIABLE, guard, processes};
 
-const FORWARDED: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+const FORWARDED: [c_int; 7] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM];
 
 /// The interval at which the guard hears of the lease, and at which the terminal is checked.
 const TICK: Duration = Duration::from_millis(100);
@@ -55,16 +55,19 @@ pub(super) struct JobOptions {
 impl Job {
     pub(super) fn start(options: JobOptions, lock: &Lock) -> io::Result<Job> {
         let is_forwarded = |it: &c_int| *it != SIGHUP || !ignores_hang_up();
-        let forwarded = Vec::from_iter(FORWARDED.into_iter().filter(is_forwarded));
+        let mut forwarded = Vec::from_iter(FORWARDED.into_iter().filter(is_forwarded));
         let strangers = Vec::from_iter(processes::descendants(&[]).iter().map(|it| it.id));
         let (terminal, (mut socket, guards_end)) =
             (File::open("/dev/tty").ok(), UnixStream::pair()?);
         processes::adopt_orphans();
 
+        // With SIGCHLD ignored, the guard's exit code would be lost.
+        set_actions(&[libc::SIGCHLD], libc::SIG_DFL);
         // A suspended process could not renew the lock. The job inherits the first two settings.
-        set_actions(&[libc::SIGTSTP, libc::SIGTTOU], libc::SIG_IGN);
+        set_actions(&[SIGTSTP, libc::SIGTTOU], libc::SIG_IGN);
         let guard = spawn_guard(lock, guards_end, forwarded.clone())?;
         set_actions(&[libc::SIGTTIN], libc::SIG_IGN);
+        forwarded.push(SIGTSTP);
 
         let plan = Plan {
             words: options.words,
@@ -98,11 +101,20 @@ impl Job {
                 status = self.guard.wait() => break status?,
                 () = tokio::time::sleep(TICK) => send(Order::Lease(lock.time_left())),
             }
-            // A job that has read the terminal from the background is stopped. `fg` does not continue it,
-            // because the shell sees that this process runs.
+            // A stopped guard could not stop the job.
+            if let Some(id) = self.guard.id() {
+                // SAFETY: the call takes no pointers, and the guard has not been reaped.
+                unsafe { libc::kill(id as pid_t, libc::SIGCONT) };
+            }
             let is_in_foreground = self.is_in_foreground();
-            if is_in_foreground && !was_in_foreground {
-                send(Order::Signal(libc::SIGCONT));
+            match (was_in_foreground, is_in_foreground) {
+                // A job that has read the terminal from the background is stopped. `fg` does not continue
+                // it, because the shell sees that this process runs.
+                (false, true) => send(Order::Signal(libc::SIGCONT)),
+                // The kernel checks the foreground only when a read begins. This brief stop restarts a read
+                // that would take the shell's input.
+                (true, false) => send(Order::Signal(libc::SIGSTOP)),
+                _ => {}
             }
             was_in_foreground = is_in_foreground;
         };
@@ -156,7 +168,7 @@ fn spawn_guard(lock: &Lock, socket: UnixStream, forwarded: Vec<c_int>) -> io::Re
     command
         .arg0(OsStr::from_bytes(guard::NAME.to_bytes()))
         .arg(guard::SUBCOMMAND)
-        .env("TINYKV_LOCK_TOKEN", lock.token().to_string())
+        .env(TOKEN_VARIABLE, lock.token().to_string())
         .env(guard::SOCKET_VARIABLE, socket.as_raw_fd().to_string())
         .process_group(0);
     // SAFETY: the calls are async-signal-safe.

@@ -11,7 +11,7 @@ pub(super) struct Process {
     pub(super) id: pid_t,
     pub(super) name: String,
     pub(super) group: pid_t,
-    parent: pid_t,
+    pub(super) parent: pid_t,
     /// Bit `n - 1` stands for signal `n`.
     ignored_signals: u64,
 }
