@@ -30,7 +30,8 @@ const PROGRAM_VARIABLE: &str = "TINYKV_CTL";
 /// A running cluster, on free ports of this machine and in a temporary directory. Tests that run in parallel
 /// can each have one.
 ///
-/// Dropping it ends the processes and deletes the data. That also happens if the test is killed. Its methods
+/// Dropping it ends the processes and deletes the data. That also happens if the test is killed. If the
+/// cluster is killed with it, the next playground deletes the data. Its methods
 /// block, for about a second at the start, and may be called from async tests.
 #[derive(Debug)]
 #[must_use = "dropping a playground stops it"]
@@ -231,6 +232,12 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // A forked child of the test keeps standard input open. Such a child finds no process here itself.
+        #[cfg(target_os = "linux")]
+        if let Ok(None) = self.child.try_wait() {
+            // SAFETY: the call takes no pointers, and the child has not been reaped.
+            unsafe { libc::kill(self.child.id().cast_signed(), libc::SIGTERM) };
+        }
         // This closes standard input first.
         let _it_has_ended_either_way = self.child.wait();
     }

@@ -1,15 +1,27 @@
 //! The playground's data directory, which is either persistent or temporary.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::PlaygroundArgs;
+
+/// The start of a temporary directory's name.
+const PREFIX: &str = "tinykv-playground-";
+
+/// The file that a playground locks in its temporary directory. If it exists and is unlocked, the playground
+/// was killed.
+const OWNER_FILE: &str = "playground.lock";
 
 /// A playground's data directory. A temporary one is deleted when this value is dropped.
 #[derive(Debug)]
 pub(crate) enum Directory {
     Kept(PathBuf),
-    Temporary(tempfile::TempDir),
+    Temporary {
+        dir: tempfile::TempDir,
+        _owner: File,
+    },
 }
 
 impl Directory {
@@ -23,10 +35,8 @@ impl Directory {
             (Some(dir), _) => dir.clone(),
             (None, Some(tag)) => path_for_tag(tag, std::env::var_os("HOME").map(PathBuf::from))?,
             (None, None) => {
-                return tempfile::Builder::new()
-                    .prefix("tinykv-playground-")
-                    .tempdir()
-                    .map(Directory::Temporary)
+                remove_abandoned(&std::env::temp_dir());
+                return Directory::temporary()
                     .map_err(|error| format!("no temporary directory: {error}"));
             }
         };
@@ -35,15 +45,44 @@ impl Directory {
         Ok(Directory::Kept(path))
     }
 
+    fn temporary() -> io::Result<Directory> {
+        let dir = tempfile::Builder::new().prefix(PREFIX).tempdir()?;
+        // The file gets its name only once it is locked.
+        let owner = tempfile::NamedTempFile::new_in(&dir)?;
+        owner.as_file().lock()?;
+        let _owner = owner.persist(dir.path().join(OWNER_FILE))?;
+        Ok(Directory::Temporary { dir, _owner })
+    }
+
     pub(crate) fn path(&self) -> &Path {
         match self {
             Directory::Kept(path) => path,
-            Directory::Temporary(dir) => dir.path(),
+            Directory::Temporary { dir, .. } => dir.path(),
         }
     }
 
     pub(crate) fn is_kept(&self) -> bool {
         matches!(self, Directory::Kept(_))
+    }
+}
+
+/// Deletes the temporary directories of this user's playgrounds that were killed.
+fn remove_abandoned(parent: &Path) {
+    // SAFETY: the call takes no pointers.
+    let user = unsafe { libc::geteuid() };
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        if entry
+            .file_name()
+            .as_encoded_bytes()
+            .starts_with(PREFIX.as_bytes())
+            && entry
+                .metadata()
+                .is_ok_and(|it| it.is_dir() && it.uid() == user)
+            && let Ok(owner) = File::open(entry.path().join(OWNER_FILE))
+            && owner.try_lock().is_ok()
+        {
+            let _the_next_playground_tries_again = fs::remove_dir_all(entry.path());
+        }
     }
 }
 
@@ -61,8 +100,30 @@ fn path_for_tag(tag: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::path_for_tag;
-    use std::path::PathBuf;
+    use super::*;
+
+    #[test]
+    fn only_the_directory_of_a_killed_playground_is_removed() -> io::Result<()> {
+        let parent = tempfile::tempdir()?;
+        let create = |name: &str| -> io::Result<PathBuf> {
+            let dir = parent.path().join(name);
+            fs::create_dir(&dir)?;
+            Ok(dir)
+        };
+        let [killed, running, older] =
+            ["killed", "running", "older"].map(|it| create(&format!("{PREFIX}{it}")));
+        let (killed, running, older, other) = (killed?, running?, older?, create("other")?);
+        File::create(killed.join(OWNER_FILE))?;
+        File::create(other.join(OWNER_FILE))?;
+        let owner = File::create(running.join(OWNER_FILE))?;
+        owner.lock()?;
+        remove_abandoned(parent.path());
+        assert_eq!(
+            [killed, running, older, other].map(|it| it.exists()),
+            [false, true, true, true]
+        );
+        Ok(())
+    }
 
     #[test]
     fn a_tag_names_a_directory_below_home() {
