@@ -11,6 +11,7 @@ mod unauthenticated;
 
 // These modules are included by path, because their crates would add the whole network stack to
 // this build.
+#[expect(dead_code, reason = "only operators' own files reach `hosts`")]
 #[path = "../../../proto/tls/src/certificate.rs"]
 mod certificate;
 #[path = "../../../store/redis/src/protocol/inline.rs"]

@@ -2,7 +2,7 @@
 //!
 //! A flush removes every table that its range deletes cover completely. Its version edit drops
 //! those tables without reading or rewriting them, and snapshots retain the versions that reference
-//! them. Partly covered tables and point deletes leave [garbage](crate::garbage).
+//! them. Partly covered tables and point deletes leave [`garbage`].
 //!
 //! A memtable is normally flushed when it is full, which never happens if writes stop. A memtable
 //! whose deletes would free enough space is therefore flushed after a delay.

@@ -29,7 +29,7 @@
 //! priority goes to the tables of a [sweep](crate::sweep), those with much [garbage](crate::garbage),
 //! those due for another pass through the compaction filter, and [small neighbours](super::neighbours).
 //!
-//! A compaction whose output does not fit on the disk runs in [steps](super::steps). When disk space
+//! A compaction whose output does not fit on the disk runs in [`steps`]. When disk space
 //! is low, rewrites for garbage have the highest priority.
 //!
 //! A [damaged](crate::damage) table on which a compaction has failed is left out until it is

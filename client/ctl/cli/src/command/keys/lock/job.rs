@@ -1,4 +1,4 @@
-//! The job of `lock`, seen from the process that holds the lock: it starts the [guard](super::guard), and sends
+//! The job of `lock`, seen from the process that holds the lock: it starts the [`guard`], and sends
 //! it signals and the state of the lease.
 //!
 //! With a terminal, the job stays in this process group, as any other command would. It can then prompt, also
