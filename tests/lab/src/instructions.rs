@@ -1,6 +1,7 @@
 //! Counts the instructions of fixed workloads with callgrind (valgrind). Unlike timings, the counts
 //! are stable on a busy machine, so they can be compared with a stored baseline.
 
+mod rounds;
 mod workloads;
 
 use std::collections::BTreeMap;

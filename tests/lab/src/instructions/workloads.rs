@@ -14,6 +14,7 @@ use tinykv_raft::{
 };
 use tinykv_replica::{Peer, PeerBody, PeerMessage, RegionEpoch, StoreId};
 
+use super::rounds::{self, Part};
 use super::{Workload, counted};
 
 const VALUE: [u8; 100] = [b'v'; 100];
@@ -23,7 +24,7 @@ const FOLLOWER: PeerId = PeerId(2);
 const VOTE_HOLD: Duration = Duration::from_millis(500);
 
 /// All counted workloads.
-pub(crate) const WORKLOADS: [Workload; 7] = [
+pub(crate) const WORKLOADS: [Workload; 10] = [
     Workload {
         name: "client_get",
         operations: 1_000,
@@ -58,6 +59,21 @@ pub(crate) const WORKLOADS: [Workload; 7] = [
         name: "decode",
         operations: 20_000,
         run: decode,
+    },
+    Workload {
+        name: "round_put",
+        operations: 5_000,
+        run: |count| rounds::measure(count, Part::All),
+    },
+    Workload {
+        name: "round_put_log",
+        operations: 5_000,
+        run: |count| rounds::measure(count, Part::Log),
+    },
+    Workload {
+        name: "round_put_flush",
+        operations: 5_000,
+        run: |count| rounds::measure(count, Part::Flush),
     },
 ];
 
