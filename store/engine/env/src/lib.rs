@@ -153,6 +153,9 @@ pub trait File: Send + Sync + Debug {
         false
     }
 
+    /// Asks the operating system to read only the requested bytes through this handle, and none ahead.
+    fn advise_random_reads(&self) {}
+
     /// Writes all of `buf` at `offset`, extending the file as needed.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 

@@ -221,6 +221,12 @@ impl File for OsFile {
         false
     }
 
+    fn advise_random_reads(&self) {
+        // The result is ignored, because reads work without the hint.
+        // SAFETY: the descriptor is open, and the call takes only integers.
+        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
+    }
+
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.file
             .write_all_at(buf, offset)

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_env::Env;
+use tinykv_env::{Env, FileHandle};
 
 use super::{OpenFiles, TableSource};
 
@@ -19,7 +19,7 @@ pub(crate) enum TableStorage {
 impl TableStorage {
     pub(super) fn len(&self, source: &TableSource, files: &OpenFiles) -> io::Result<u64> {
         match self {
-            TableStorage::Disk(env) => files.get(source.number, || env.open(&source.path))?.len(),
+            TableStorage::Disk(env) => open(&**env, source, files)?.len(),
             TableStorage::Memory(bytes) => Ok(bytes.len() as u64),
         }
     }
@@ -49,12 +49,20 @@ impl TableStorage {
         offset: u64,
     ) -> io::Result<()> {
         match self {
-            TableStorage::Disk(env) => files
-                .get(source.number, || env.open(&source.path))?
-                .read_exact_at(into, offset),
+            TableStorage::Disk(env) => open(&**env, source, files)?.read_exact_at(into, offset),
             TableStorage::Memory(bytes) => {
                 io::Read::read_exact(&mut bytes.get(offset as usize..).unwrap_or_default(), into)
             }
         }
     }
+}
+
+/// Returns a table's file, which is opened if necessary.
+fn open(env: &dyn Env, source: &TableSource, files: &OpenFiles) -> io::Result<FileHandle> {
+    files.get(source.number, || {
+        let file = env.open(&source.path)?;
+        // Iterators read ahead themselves. The kernel's read-ahead would triple the bytes of a short scan.
+        file.advise_random_reads();
+        Ok(file)
+    })
 }
