@@ -159,6 +159,12 @@ pub trait File: Send + Sync + Debug {
     /// Writes all of `buf` at `offset`, extending the file as needed.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Writes the first `len` bytes of `padded` at `offset`, and as much of the rest as it can. If it
+    /// fails, it has not written all `len`.
+    fn write_padded_at(&self, padded: &[u8], len: usize, offset: u64) -> io::Result<()> {
+        self.write_at(&padded[..len], offset)
+    }
+
     /// Writes `len` zeros at `offset`, in preparation for small overwrites.
     fn write_zeros(&self, len: usize, offset: u64) -> io::Result<()> {
         self.write_at(&vec![0; len], offset)

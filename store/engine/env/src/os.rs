@@ -233,6 +233,12 @@ impl File for OsFile {
             .map_err(|e| failed_call(Call::Write, &self.path, &e))
     }
 
+    fn write_padded_at(&self, padded: &[u8], len: usize, offset: u64) -> io::Result<()> {
+        // A failed call has written nothing. The next one reports its error, if that lasts.
+        let written = self.file.write_at(padded, offset).unwrap_or(0).min(len);
+        self.write_at(&padded[written..len], offset + written as u64)
+    }
+
     /// Writes one page at a time. Linux caches a large write as one unit, and every later small
     /// write would have to process that whole unit.
     fn write_zeros(&self, len: usize, offset: u64) -> io::Result<()> {

@@ -515,10 +515,14 @@ impl File for SimFile {
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.write_padded_at(buf, buf.len(), offset)
+    }
+
+    fn write_padded_at(&self, buf: &[u8], len: usize, offset: u64) -> io::Result<()> {
         let mut machine = self.machine(Call::Write)?;
         if let Err(error) = machine.begin_call(Call::Write, &self.path) {
             // A failed write may still write a prefix, if there is space for it.
-            let part = machine.faults.partial_write_len(buf.len());
+            let part = machine.faults.partial_write_len(len);
             self.write(&mut machine.disk, &buf[..part], offset).ok();
             return Err(error);
         }

@@ -5,6 +5,7 @@ use tinykv_raft::{Entry, EntryId, GroupId};
 use crate::codec::{self, RECORD_HEADER_BYTES, entry_bytes_max, split_by_term};
 use crate::frame::FRAME_HEADER_BYTES;
 use crate::stored::{Spans, StoredRecord};
+use crate::tail::PADDING_BYTES_MAX;
 use crate::{Batch, Record, WalError};
 
 /// Encoded records, laid out as one frame.
@@ -51,7 +52,7 @@ impl EncodedRecords {
         // Reserve the exact size: a frame can be megabytes long, and growth by doubling would use
         // three times that.
         self.frame
-            .reserve_exact(FRAME_HEADER_BYTES as usize + bytes);
+            .reserve_exact(FRAME_HEADER_BYTES as usize + bytes + PADDING_BYTES_MAX);
         self.frame
             .extend_from_slice(&[0; FRAME_HEADER_BYTES as usize]);
     }

@@ -10,15 +10,22 @@
 //! they are all rewritten with the same bytes at the same offsets. Pages of earlier syncs are not
 //! touched, because each sync ends at a page boundary. None of these frames was acknowledged as
 //! durable, so nothing is lost, and the log continues once space is available.
+//!
+//! A write that enters a new page is padded with zeros to the end of that page. The kernel would
+//! otherwise read the rest of the page from the disk, if it has evicted it. The padding lies after the
+//! end of the log, in a page that no sync has covered.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::frame::{SYNC_ALIGN, align};
 use crate::segment::Segment;
 
 /// Capacity of a new buffer, in bytes. Small frames share one.
 const BUFFER_BYTES: usize = 64 << 10;
+/// The room that a buffer needs after its last frame, in bytes.
+pub(crate) const PADDING_BYTES_MAX: usize = SYNC_ALIGN as usize;
 /// Maximum total capacity of the buffers kept after a sync, in bytes. The others are freed.
 pub(crate) const KEPT_BYTES_MAX: usize = 1 << 20;
 
@@ -47,6 +54,19 @@ struct UnsyncedFrame {
     bytes: Range<usize>,
 }
 
+impl UnsyncedFrame {
+    /// Returns the number of zeros that complete the frame's last page, unless an earlier frame is in it.
+    fn padding(&self) -> usize {
+        let end = self.offset + self.bytes.len() as u32;
+        let page_end = align(end, SYNC_ALIGN);
+        if page_end > align(self.offset, SYNC_ALIGN) {
+            (page_end - end) as usize
+        } else {
+            0
+        }
+    }
+}
+
 impl Tail {
     pub(crate) fn is_empty(&self) -> bool {
         self.frames.is_empty()
@@ -62,7 +82,7 @@ impl Tail {
     pub(crate) fn push(&mut self, segment: Arc<Segment>, offset: u32, frame: &mut Vec<u8>) {
         let len = frame.len();
         let start = match self.buffers.last_mut() {
-            Some(buffer) if buffer.capacity() - buffer.len() >= len => {
+            Some(buffer) if buffer.capacity() - buffer.len() >= len + PADDING_BYTES_MAX => {
                 buffer.extend_from_slice(frame);
                 buffer.len() - len
             }
@@ -101,9 +121,17 @@ impl Tail {
     /// Writes the frames that have not been passed to the operating system yet.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         while let Some(frame) = self.frames.get(self.written) {
-            let offset = u64::from(frame.offset);
-            let bytes = &self.buffers[frame.buffer][frame.bytes.clone()];
-            frame.segment.file.write_at(bytes, offset)?;
+            // Only the last frame is padded, because the zeros would overwrite the next one.
+            let is_last = self.written + 1 == self.frames.len();
+            let padding = if is_last { frame.padding() } else { 0 };
+            let buffer = &mut self.buffers[frame.buffer];
+            let len = buffer.len();
+            buffer.resize(len + padding, 0);
+            let bytes = &buffer[frame.bytes.start..frame.bytes.end + padding];
+            let (file, offset) = (&frame.segment.file, u64::from(frame.offset));
+            let written = file.write_padded_at(bytes, frame.bytes.len(), offset);
+            buffer.truncate(len);
+            written?;
             self.written += 1;
         }
         Ok(())

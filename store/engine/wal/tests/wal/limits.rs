@@ -11,9 +11,9 @@ use tinykv_wal::{Batch, Position, ReadError, Record, Wal, WalError, WalOptions};
 
 use crate::trace::{DIR, Life, small_options};
 
-const GROUP: GroupId = GroupId(9);
+pub(crate) const GROUP: GroupId = GroupId(9);
 
-fn birth(group: GroupId) -> Batch {
+pub(crate) fn birth(group: GroupId) -> Batch {
     Batch::from(vec![Record::Birth {
         group,
         birth: Bytes::from_static(b"birth"),
@@ -32,14 +32,14 @@ fn entry(index: u64, bytes: usize) -> Entry {
     }
 }
 
-fn entries(group: GroupId, first: u64, count: u64, bytes: usize) -> Batch {
+pub(crate) fn entries(group: GroupId, first: u64, count: u64, bytes: usize) -> Batch {
     Batch::from(vec![Record::Entries {
         group,
         entries: (first..first + count).map(|i| entry(i, bytes)).collect(),
     }])
 }
 
-fn open(life: &Life) -> (Wal, tinykv_wal::Recovered) {
+pub(crate) fn open(life: &Life) -> (Wal, tinykv_wal::Recovered) {
     Wal::open(life.env.shared(), Path::new(DIR), life.options.clone()).expect("open")
 }
 

@@ -14,4 +14,5 @@ mod damage;
 mod errors;
 mod limits;
 mod model;
+mod pages;
 mod trace;
