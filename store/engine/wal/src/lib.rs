@@ -109,4 +109,4 @@ pub use recovered::{Damage, Recovered, RecoveredGroup};
 pub use segment::SpareFile;
 pub use spill::Spill;
 pub use verify::VerifiedSegment;
-pub use writer::{Maintenance, Wal, WalStatus};
+pub use writer::{DetachedSync, Maintenance, Wal, WalStatus};

@@ -105,6 +105,7 @@ fn open_existing(
         offset: 0,
         previous_end: chain.end,
         number: chain.frames.last().map_or(0, |frame| frame.number),
+        watermark: chain.watermark,
     };
     wal.durable = chain.end;
     wal.oldest = chain.oldest;

@@ -19,6 +19,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::Position;
 use crate::frame::{SYNC_ALIGN, align};
 use crate::segment::Segment;
 
@@ -29,7 +30,7 @@ pub(crate) const PADDING_BYTES_MAX: usize = SYNC_ALIGN as usize;
 /// Maximum total capacity of the buffers kept after a sync, in bytes. The others are freed.
 pub(crate) const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// The frames written since the last sync, oldest first. A sync is forced when they exceed the size
+/// The frames that no sync has covered, oldest first. A sync is forced when they exceed the size
 /// of two segments.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
@@ -137,30 +138,34 @@ impl Tail {
         Ok(())
     }
 
-    /// Syncs the files of all frames. After an error all frames count as unwritten.
-    pub(crate) fn sync(&mut self) -> io::Result<()> {
-        let mut synced = None;
-        for frame in &self.frames {
-            // Frames are in order, so those of one segment are adjacent.
-            if synced == Some(frame.segment.number) {
-                continue;
-            }
-            if let Err(error) = frame.segment.file.sync_data() {
-                self.written = 0;
-                return Err(error);
-            }
-            synced = Some(frame.segment.number);
-        }
-        Ok(())
+    /// Returns the segments that hold the frames.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
+        // Frames are in order, so those of one segment are adjacent.
+        let same_segment =
+            |one: &UnsyncedFrame, next: &UnsyncedFrame| one.segment.number == next.segment.number;
+        self.frames.chunk_by(same_segment).map(|it| &it[0].segment)
     }
 
-    /// Drops all frames once they are durable.
-    pub(crate) fn clear(&mut self) {
-        self.frames.clear();
+    /// Makes all frames count as unwritten, after a failed sync.
+    pub(crate) fn mark_unwritten(&mut self) {
         self.written = 0;
-        self.bytes = 0;
+    }
+
+    /// Drops the frames before `durable`.
+    pub(crate) fn release(&mut self, durable: Position) {
+        let is_durable = |it: &UnsyncedFrame| Position::new(it.segment.number, it.offset) < durable;
+        let count = self.frames.partition_point(is_durable);
+        for frame in self.frames.drain(..count) {
+            self.bytes -= frame.bytes.len() as u64;
+        }
+        self.written = self.written.saturating_sub(count);
+        let unused = self
+            .frames
+            .first()
+            .map_or(self.buffers.len(), |it| it.buffer);
+        self.frames.iter_mut().for_each(|it| it.buffer -= unused);
         let mut kept: usize = self.spare.iter().map(Vec::capacity).sum();
-        for buffer in self.buffers.drain(..) {
+        for buffer in self.buffers.drain(..unused) {
             if kept + buffer.capacity() <= KEPT_BYTES_MAX {
                 kept += buffer.capacity();
                 self.spare.push(buffer);

@@ -3,6 +3,7 @@
 //! The log is not memory-mapped: that would be faster, but a disk error would kill the process with
 //! `SIGBUS`. Direct I/O and early write-back give no measurable gain.
 
+mod detached_sync;
 mod frames;
 
 use std::io;
@@ -23,6 +24,9 @@ use crate::segment::{self, Pool, Segment};
 use crate::stored::{GroupState, StoredRecord};
 use crate::tail::{KEPT_BYTES_MAX, Tail};
 use crate::{Batch, Position, Record, Recovered, WalError, WalOptions, WalReader, recover};
+use detached_sync::Syncs;
+
+pub use detached_sync::DetachedSync;
 
 /// The writer of the log. It has a single owner: a store's WAL thread, or the current group commit
 /// leader of a standalone engine.
@@ -42,6 +46,9 @@ pub struct Wal {
     pub(crate) durable: Position,
     /// The frames written since the last sync.
     tail: Tail,
+    syncs: Arc<Syncs>,
+    /// The number of failed syncs that this writer has reported.
+    handled_failures: u64,
     /// The oldest segment in use, as recorded in new frames.
     pub(crate) oldest: u32,
     /// Damage before this position has already been recorded.
@@ -79,6 +86,8 @@ pub(crate) struct LogEnd {
     pub(crate) previous_end: Position,
     /// The number of the last frame.
     pub(crate) number: u64,
+    /// The watermark that the last frame holds.
+    pub(crate) watermark: Position,
 }
 
 /// The result of [`Wal::maintain`].
@@ -232,7 +241,7 @@ impl Wal {
     /// After `DiskFull` or `Io`, no more data is durable than before, but none is lost, and the
     /// next call retries all of it. `Failed` is fatal: every later call returns it again (D4).
     pub fn sync(&mut self) -> Result<Position, WalError> {
-        self.check_not_failed()?;
+        self.check_syncs()?;
         if self.tail.is_empty() {
             return Ok(self.durable);
         }
@@ -240,30 +249,19 @@ impl Wal {
         if !planted(Mutant::LogUnsynced) {
             self.sync_tail()?;
         }
-        self.tail.clear();
-        // This sync's last frame holds the previous sync's position as its watermark, and that
-        // frame has just become durable.
-        self.durable_watermark = self.durable;
-        self.durable = self.end.previous_end;
-        let mut index = self.index.lock();
-        index.durable = self.durable;
-        index.written = self.durable;
-        drop(index);
         self.end.offset = align(self.end.offset, SYNC_ALIGN);
+        self.on_synced(self.end);
         Ok(self.durable)
     }
 
-    fn sync_tail(&mut self) -> Result<(), WalError> {
-        let Err(error) = self.tail.sync() else {
-            return Ok(());
-        };
-        if planted(Mutant::FailedSyncRepeated) && self.tail.sync().is_ok() {
-            return Ok(());
-        }
-        if classify(&error) == ErrorClass::NoSpace && !planted(Mutant::FullQuotaCalledFailedSync) {
-            return Err(WalError::DiskFull(Arc::new(error)));
-        }
-        Err(self.fail(error))
+    /// Records that all frames up to `end` are durable.
+    fn on_synced(&mut self, end: LogEnd) {
+        self.tail.release(end.previous_end);
+        self.durable_watermark = end.watermark;
+        self.durable = end.previous_end;
+        let mut index = self.index.lock();
+        index.durable = self.durable;
+        index.written = index.written.max(self.durable);
     }
 
     /// Durably records that these groups may have lost acknowledged data. Every later recovery
@@ -374,6 +372,8 @@ impl Wal {
             end: LogEnd::default(),
             durable: Position::default(),
             tail: Tail::default(),
+            syncs: Arc::default(),
+            handled_failures: 0,
             oldest: 1,
             damage_known_upto: Position::default(),
             last_record: Position::default(),

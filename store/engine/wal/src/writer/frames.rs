@@ -117,6 +117,7 @@ impl Wal {
             offset: end.offset(),
             previous_end: end,
             number: header.number,
+            watermark: header.durable_upto,
         };
         let mut index = self.index.lock();
         if let Some(mut used) = index.segments.last_entry() {

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use tinykv_env::{Call, CrashMode, Env, Fault, SystemError};
+use tinykv_wal::WalError;
 
 use crate::trace::{DIR, Life};
 
@@ -89,4 +90,41 @@ fn a_crash_during_an_error_loses_no_acknowledged_write() {
             }
         }
     }
+}
+
+/// The kernel reports a failure to the first sync only, and has dropped the pages by then.
+#[test]
+fn a_failed_sync_voids_the_syncs_that_overlap_it() {
+    for is_detached_first in [false, true] {
+        let mut life = Life::new(1);
+        assert!(life.open() && life.append());
+        let wal = life.wal.as_mut().expect("open");
+        let [mut first, mut second] = [(); 2].map(|()| wal.begin_sync().expect("begun"));
+        life.env
+            .inject(Fault::nth(SystemError::QuotaFull, 1).at(&[Call::Sync]));
+        if is_detached_first {
+            first.run();
+        }
+        wal.sync().expect_err("its own failure, or the other's");
+        second.run();
+        wal.end_sync(second).expect("written again, and synced");
+        life.synced = life.history.len() - 1;
+        life.wal = None;
+        life.env.crash(CrashMode::DropUnsynced);
+        assert!(life.open());
+    }
+}
+
+#[test]
+fn the_failure_of_a_detached_sync_is_fatal() {
+    let mut life = Life::new(1);
+    assert!(life.open() && life.append());
+    let wal = life.wal.as_mut().expect("open");
+    let mut sync = wal.begin_sync().expect("begun");
+    life.env.fail_sync_at(life.env.sync_count() + 1);
+    sync.run();
+    assert!(matches!(wal.sync(), Err(WalError::Failed(_))));
+    assert!(matches!(wal.end_sync(sync), Err(WalError::Failed(_))));
+    let marker = Path::new(DIR).join("FSYNC_FAILED");
+    assert!(life.env.exists(&marker).expect("exists"));
 }

@@ -151,7 +151,8 @@ impl Life {
     fn step(&mut self) -> bool {
         match self.random.below(20) {
             0..=10 => self.append(),
-            11..=15 => self.sync(),
+            11..=13 => self.sync(),
+            14..=15 => self.sync_detached(),
             16..=18 => self.maintain(),
             _ => self.restart(),
         }
@@ -191,6 +192,45 @@ impl Life {
             self.synced = self.history.len() - 1;
         }
         !matches!(fate, Fate::Stopped)
+    }
+
+    /// Syncs in three steps, with other calls between them.
+    fn sync_detached(&mut self) -> bool {
+        let begun = self.wal.as_mut().expect("open").begin_sync();
+        let mut sync = match self.fate(begun) {
+            Fate::Done(sync) => sync,
+            Fate::Refused => return true,
+            Fate::Stopped => return false,
+        };
+        let covered = self.history.len() - 1;
+        if !self.interrupt() {
+            return false;
+        }
+        sync.run();
+        let ran_during_error = self.refusals_left > 0;
+        if !self.interrupt() {
+            return false;
+        }
+        let ended = self.wal.as_mut().expect("open").end_sync(sync);
+        // The sync reports its error only now, even if that has passed meanwhile.
+        if ran_during_error && ended.is_err() {
+            self.refusals_left = self.refusals_left.max(1);
+        }
+        let fate = self.fate(ended);
+        if let Fate::Done(_) = fate {
+            self.synced = self.synced.max(covered);
+        }
+        !matches!(fate, Fate::Stopped)
+    }
+
+    fn interrupt(&mut self) -> bool {
+        match self.random.below(8) {
+            0..=2 => self.append(),
+            3 => self.sync(),
+            4 => self.maintain(),
+            5 => self.sync_detached(),
+            _ => true,
+        }
     }
 
     pub(crate) fn maintain(&mut self) -> bool {
