@@ -137,6 +137,8 @@ impl Inner {
         self.committer.on_job_finished(result.clone());
         result?;
         if flushes {
+            // Recycling a segment syncs the log while it blocks the writers, so leave little for that.
+            self.sync_beside_writers()?;
             self.run_maintenance()?;
         }
         Ok(true)
@@ -163,8 +165,16 @@ impl Inner {
                 Some(job) if job.needs_log_sync() => drop(job),
                 other => return Ok(other),
             }
-            self.sync()?;
+            self.sync_beside_writers()?;
         }
+    }
+
+    /// Syncs the log, which may hold a memtable's worth of buffered writes, while writes continue.
+    fn sync_beside_writers(&self) -> Result<(), EngineError> {
+        let mut sync = self.committer.with_log(|log| Ok(log.wal.begin_sync()?))?;
+        sync.run();
+        self.committer.with_log(|log| Ok(log.wal.end_sync(sync)?))?;
+        Ok(())
     }
 
     /// Truncates the log to the flushed index, recycles segments and reserves space. The slow step,
