@@ -1,5 +1,8 @@
 //! Flushes immutable memtables to a level 0 table.
 //!
+//! A full memtable without deletes goes straight to the last level if no table has keys in its range, and
+//! if it has a quarter of a table's size. Sorted keys are therefore written once.
+//!
 //! An attached table is written as a separate file, in the deepest level above all older keys in
 //! its range. It is instead merged with the other writes if it is small, if the memtables hold
 //! other data in its range, or if no level has a gap for it.
@@ -16,7 +19,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::build::{Alignment, OtherTables, OutputOptions, build_tables};
+use crate::build::{Alignment, BOUNDARY_DIVISOR, OtherTables, OutputOptions, build_tables};
 use crate::compaction::Reservation;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
@@ -77,13 +80,18 @@ pub(crate) fn run(
             None => sources.push(table.source(ReadPolicy::ReadOnce)),
         }
     }
+    let last_level = claim_last_level(inner, memtables);
+    let boundaries = inner.boundaries.get().filter(|_| last_level.is_some());
     let output = OutputOptions {
-        level: 0,
+        level: last_level.as_ref().map_or(0, |(level, _)| *level),
         largest_sequence_min: 0,
-        settings: TableSettings::new(&inner.options, false),
-        bytes_max: u64::MAX,
+        settings: TableSettings::new(&inner.options, last_level.is_some()),
+        bytes_max: match last_level {
+            Some(_) => inner.options.table_bytes_max,
+            None => u64::MAX,
+        },
         moved_bytes_max: 0,
-        alignment: Alignment::None,
+        alignment: boundaries.map_or(Alignment::None, |it| Alignment::Ranges(it.as_ref())),
         covering: &tombstones,
         kept: &covered.kept,
         filter: None,
@@ -103,10 +111,11 @@ pub(crate) fn run(
         &mut OtherTables::NothingBelow(&|_| false),
         &mut wrote,
     )?;
-    if let Some((_, table)) = added.first() {
+    for (_, table) in &added {
         // Ignore errors: the flush does not need these blocks, and a lookup that needs one reports
         // the error.
-        let _stays_cold = warm_up(&inner.options, memtables, table);
+        let bytes_max = inner.options.cache_bytes_max / WARM_UP_DIVISOR / added.len() as u64;
+        let _stays_cold = warm_up(&inner.options, memtables, table, bytes_max);
     }
     if !whole.is_empty() {
         let written = whole.iter().try_for_each(|(level, table, _)| {
@@ -115,21 +124,13 @@ pub(crate) fn run(
         written
             .and_then(|()| inner.sync_dir())
             .inspect_err(|error| {
-                let numbers: Vec<u64> = added
-                    .iter()
-                    .flat_map(|(_, it)| it.own_files())
-                    .map(|it| it.number)
-                    .collect();
+                let numbers = Vec::from_iter(files_of(&added).map(|it| it.number));
                 inner.remove_tables(&numbers, error);
             })?;
     }
     let report = JobReport {
         bytes_read: 0,
-        bytes_written: added
-            .iter()
-            .flat_map(|(_, it)| it.own_files())
-            .map(|it| it.size)
-            .sum(),
+        bytes_written: files_of(&added).map(|it| it.size).sum(),
     };
     let mut applied = applied_changes(memtables);
     if planted(Mutant::AppliedIndexAhead) {
@@ -152,13 +153,18 @@ pub(crate) fn run(
     Ok(report)
 }
 
+/// Returns the files that were written for these tables, including value files.
+fn files_of(added: &[(usize, Arc<TableFile>)]) -> impl Iterator<Item = &FileMeta> {
+    added.iter().flat_map(|(_, table)| table.own_files())
+}
+
 /// Loads into the cache the blocks of keys that lookups have found in the memtables.
 fn warm_up(
     options: &LsmOptions,
     memtables: &[Arc<Memtable>],
     table: &TableFile,
+    mut bytes_left: u64,
 ) -> Result<(), LsmError> {
-    let mut bytes_left = options.cache_bytes_max / WARM_UP_DIVISOR;
     for memtable in memtables.iter().rev() {
         let mut getter = None;
         for user in memtable.keys_read() {
@@ -184,6 +190,28 @@ fn warm_up(
         }
     }
     Ok(())
+}
+
+/// Claims a gap in the last level for the table of these memtables, if they may go there.
+fn claim_last_level(
+    inner: &Arc<Inner>,
+    memtables: &[Arc<Memtable>],
+) -> Option<(usize, RangeClaim)> {
+    // The last level would keep deletes forever, and would merge small tables later anyway.
+    let large = 2 * inner.options.table_bytes_max / BOUNDARY_DIVISOR;
+    let is_fit = |it: &Arc<Memtable>| {
+        it.bytes() >= inner.options.memtable_bytes_max.max(large)
+            && it.deletes() == 0
+            && it.fragments().is_empty()
+            && it.tables().is_empty()
+    };
+    // An ingest in progress may be older than these keys, and would put its tables above them.
+    if !memtables.iter().all(is_fit) || !inner.jobs.lock().ingests.is_empty() {
+        return None;
+    }
+    let ranges: Vec<KeyRange> = memtables.iter().filter_map(|it| it.key_range()).collect();
+    let claimed = claim_level(inner, &KeyRange::hull_of(&ranges)?);
+    claimed.filter(|(level, _)| level + 1 == inner.state().version.level_count())
 }
 
 /// Finds the deepest sorted level for a new table with this range, and claims the range there to

@@ -20,6 +20,7 @@ use tinykv_sync::{ArcSwap, Mutex};
 use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
+use crate::range::KeyRange;
 use crate::skiplist::{self, INTERLEAVED_SEARCHES, SkipList, WriteSlot};
 use crate::table::{Lookup, PointReader, ReadPolicy};
 use crate::table_image::AttachedTable;
@@ -198,6 +199,19 @@ impl Memtable {
     /// Returns an iterator over the memtable's entries, excluding attached tables.
     pub(crate) fn iter(&self) -> skiplist::Iter {
         skiplist::Iter::new(self.list.clone())
+    }
+
+    /// Returns the range from the first to the last key, excluding range tombstones and attached tables.
+    pub(crate) fn key_range(&self) -> Option<KeyRange> {
+        let (mut first, mut last) = (self.iter(), self.iter());
+        first.first();
+        last.last();
+        let user_key = |at: &skiplist::Iter| Bytes::copy_from_slice(key::user_key(at.key()));
+        first.valid().then(|| KeyRange {
+            start: user_key(&first),
+            end: user_key(&last),
+            end_excluded: false,
+        })
     }
 
     /// Returns the attached tables, oldest first.

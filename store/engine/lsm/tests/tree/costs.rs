@@ -13,8 +13,12 @@ fn key(number: u64) -> Bytes {
 }
 
 fn open(env: &SimEnv) -> Lsm {
+    open_with_memtables(env, 64 << 10)
+}
+
+fn open_with_memtables(env: &SimEnv, memtable_bytes_max: u64) -> Lsm {
     let options = LsmOptions {
-        memtable_bytes_max: 64 << 10,
+        memtable_bytes_max,
         level_base_bytes: 512 << 10,
         table_bytes_max: 512 << 10,
         cache_bytes_max: 512 << 10,
@@ -51,9 +55,17 @@ fn stored(lsm: &Lsm) -> u64 {
 }
 
 #[test]
-fn sorted_keys_are_written_twice() {
+fn sorted_keys_are_written_twice_if_memtables_are_small() {
     let written = write(&open(&SimEnv::new(1)), 0..20_000, 1_000);
     assert!(written < 2.1, "{written}");
+}
+
+#[test]
+fn sorted_keys_are_written_once_if_memtables_are_large() {
+    let lsm = open_with_memtables(&SimEnv::new(1), 128 << 10);
+    let written = write(&lsm, 0..20_000, 1_000);
+    assert!(written < 1.1, "{written}");
+    assert_eq!(lsm.statistics().compaction_write_bytes, 0);
 }
 
 #[test]
