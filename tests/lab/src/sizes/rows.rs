@@ -8,7 +8,9 @@ use tinykv_cluster::{Cluster, Node, Usage, health, operator, scenario};
 use tinykv_env::Prng;
 use tokio::time::{Instant, sleep};
 
-use super::stores::{Records, call_cost, io, metric, processes, settle, start, table_bytes};
+use super::stores::{
+    Records, call_cost, metric, processes, settle, start, table_bytes, written_bytes,
+};
 use super::{Outcome, Report};
 
 const MIB: f64 = 1_048_576.0;
@@ -176,11 +178,11 @@ pub(super) async fn overwrite(
         table_bytes(&cluster, 0).await? / bytes
     );
     records.overwrite(&cluster, share, 1).await?;
-    let before = (table_bytes(&cluster, 0).await?, io(&store, "write_bytes")?);
+    let before = (table_bytes(&cluster, 0).await?, written_bytes(&store)?);
     records.overwrite(&cluster, share, 2).await?;
     println!(
         "  for an overwritten byte: {:.2} bytes, {:.2} of them tables; space {:.2}",
-        (io(&store, "write_bytes")? - before.1) / bytes / share,
+        (written_bytes(&store)? - before.1) / bytes / share,
         (table_bytes(&cluster, 0).await? - before.0) / bytes / share,
         metric(&cluster, 0, "level_bytes").await? / bytes
     );

@@ -127,6 +127,12 @@ pub(super) fn io(processes: &[u32], name: &str) -> Outcome<f64> {
     processes.iter().map(field).sum()
 }
 
+/// Returns the bytes that the processes have written, without those of files that they removed before
+/// the kernel had written them.
+pub(super) fn written_bytes(processes: &[u32]) -> Outcome<f64> {
+    Ok(io(processes, "write_bytes")? - io(processes, "cancelled_write_bytes")?)
+}
+
 /// Waits until the processes write less than 2 MB in two seconds.
 pub(super) async fn settle(processes: &[u32]) -> Outcome {
     loop {

@@ -10,7 +10,7 @@ use tinykv_engine::{Direction, Durability, Standalone, StandaloneOptions, WriteB
 use super::workload::{Phase, READ_SECONDS, READERS, SCAN_KEYS, Session, Speed, Workload};
 use super::{System, row};
 use crate::sizes::Outcome;
-use crate::sizes::stores::io;
+use crate::sizes::stores::written_bytes;
 
 const MEMTABLE_BYTES: u64 = 16 << 20;
 const CACHE_BYTES: u64 = 64 << 20;
@@ -27,7 +27,7 @@ pub(in crate::sizes) struct EngineArgs {
 
 pub(super) fn measure(system: System, workload: Workload, site: &Site) -> Outcome<String> {
     // A process's counters include those of its finished children.
-    let written = || io(&[std::process::id()], "write_bytes");
+    let written = || written_bytes(&[std::process::id()]);
     let (dir, before) = (tempfile::tempdir()?, written()?);
     row(workload, dir.path(), &mut |phase| {
         let mut command = if system == System::Engine {

@@ -12,7 +12,7 @@ use super::workload::{Phase, READERS, SCAN_KEYS, Session, Workload};
 use crate::processes::{Processes, retry_until_ready};
 use crate::program;
 use crate::sizes::Outcome;
-use crate::sizes::stores::{io, processes, settle};
+use crate::sizes::stores::{processes, settle, written_bytes};
 
 /// The settings that fit Kvrocks into the memory. It keeps its default of not syncing writes.
 const KVROCKS_FLAGS: &str = "--bind 127.0.0.1 --workers 2 --rocksdb.block_cache_size 64 \
@@ -72,7 +72,7 @@ fn measure(workload: Workload, address: &str, process: u32, dir: &Path) -> Outco
         let sessions = (0..READERS).map(|_| Ok(Box::new(client.get_connection()?) as _));
         let speed = workload.drive(phase, sessions.collect::<Outcome<_>>()?)?;
         settle_blocking(process)?;
-        Ok((speed, io(&[process], "write_bytes")?))
+        Ok((speed, written_bytes(&[process])?))
     })
 }
 
