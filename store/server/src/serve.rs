@@ -78,6 +78,7 @@ pub(crate) struct Shared {
     copying_bytes: Arc<AtomicU64>,
     pub(crate) pauses: Arc<Pauses>,
     pub(crate) long_reads: Arc<LongReads>,
+    pub(crate) cache_misses: read::CacheMisses,
     pub(crate) metrics: Metrics,
     /// The recorder of calls. It is not set in the simulator.
     pub(crate) activity: OnceLock<Arc<Activity>>,
@@ -198,6 +199,7 @@ impl Calls {
                 ),
                 platform,
                 clock: Arc::clone(&context.clock),
+                cache_misses: read::CacheMisses::default(),
                 stop,
                 cluster: Arc::clone(&context.cluster),
                 blocked: blocked::BlockedRequests::default(),

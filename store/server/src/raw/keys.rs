@@ -54,7 +54,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Memory,
+            self.shared.cache_misses.take(&key),
             move |region| check_in_region(space, region, [&inside]),
             move |view| timed_value(view, space, &key, values),
             |found, traffic| count_get(traffic, space, &asked, found),
@@ -92,10 +92,11 @@ impl RawService {
         }
         let (inside, asked) = (keys.clone(), keys.clone());
         let progress = Progress::default();
+        let first_key = keys.first().map_or(&[][..], |it| it);
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Memory,
+            self.shared.cache_misses.take(first_key),
             move |region| check_in_region(space, region, &inside),
             move |view| view.resume_batch_get(space, &keys, &progress),
             |found, traffic| load::on_batch_get(traffic, space, &asked, found),

@@ -3,6 +3,7 @@
 
 mod at_once;
 mod follower;
+mod misses;
 mod work;
 
 use std::cell::RefCell;
@@ -32,6 +33,7 @@ use work::{TypedWork, Work};
 
 pub(crate) use at_once::NotAtOnce;
 pub(crate) use follower::ANSWER_TIME_MAX;
+pub(crate) use misses::CacheMisses;
 pub(crate) use tinykv_replica::{Arrival, Freshness};
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough

@@ -1,7 +1,7 @@
 //! Reads that finish on the calling thread, for callers inside the process.
 //!
 //! Such a read is the first attempt of [`Calls::read`] without any of its waits. If it would have
-//! to wait or fail, it records nothing, and the caller makes the ordinary call instead.
+//! to wait or fail, it is not counted, and the caller makes the ordinary call instead.
 
 use std::sync::Arc;
 
@@ -73,6 +73,9 @@ impl Calls {
             return Err(NotAtOnce::Other);
         }
         let answer = work(&granted.view(self.time(), ReadTier::Memory, &Unreserved));
+        if let Err(ViewError::NotCached) = answer {
+            self.shared.cache_misses.insert(routing_key);
+        }
         let answer = answer.map_err(|_| NotAtOnce::Other)?;
         if led.is_none() {
             self.count_follower_read();
