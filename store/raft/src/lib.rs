@@ -71,6 +71,7 @@ mod types;
 
 mod config;
 mod error;
+mod group_map;
 mod message;
 mod ready;
 mod status;
@@ -98,6 +99,7 @@ mod quorum;
 
 pub use config::{Birth, Config, Initial, JointExit, LeaderPriority};
 pub use error::{ProposeError, ReadError, SnapshotFailed, StepError, TransferError};
+pub use group_map::{GroupHasher, GroupMap};
 pub use message::{
     Append, AppendOutcome, AppendReply, HeartbeatRound, Message, MessageBody, Refusal, Seq,
     Snapshot, TimeoutNow, TransferToken, VoteKind, VoteReply, VoteRequest,

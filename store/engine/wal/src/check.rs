@@ -52,7 +52,7 @@ impl BatchCheck {
 /// # Panics
 /// Panics if the group is unknown, or if the entry would leave a gap or is truncated.
 pub(crate) fn check_entry(index: &Index, group: GroupId, id: EntryId) {
-    let Some(log) = index.groups.get(&group) else {
+    let Some(log) = index.groups.get(group) else {
         panic!("entries of group {group}, which is not in the log");
     };
     GroupSummary::from_log(log).check_start(group, id);
@@ -193,7 +193,7 @@ impl View<'_> {
         } else if upto.index == outline.truncated.index {
             Some(outline.truncated.term)
         } else if upto.index <= outline.original_upto {
-            let original = self.index.groups.get(&group);
+            let original = self.index.groups.get(group);
             original.and_then(|log| log.term(upto.index))
         } else {
             let newest = self.batch.appended.iter().rev().find(in_span);
@@ -228,7 +228,7 @@ impl View<'_> {
         // The records of a group are usually adjacent.
         let at = if is_at(newest) {
             newest
-        } else if let Some(log) = self.index.groups.get_mut(&group) {
+        } else if let Some(log) = self.index.groups.get_mut(group) {
             if !is_at(log.checked_at) {
                 log.checked_at = end;
                 changed.push((group, Some(GroupSummary::from_log(log))));

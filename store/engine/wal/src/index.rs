@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_raft::{EntryId, GroupId, LogIndex, Term, TermStart};
+use tinykv_raft::{EntryId, GroupId, GroupMap, LogIndex, Term, TermStart};
 
 use crate::recovered::RecoveredGroup;
 use crate::runs::{Run, Runs};
@@ -25,7 +25,7 @@ pub(crate) struct Index {
     /// The size of all segment files at the last maintenance, including spare ones.
     pub(crate) file_bytes: u64,
     /// The live groups.
-    pub(crate) groups: BTreeMap<GroupId, GroupLog>,
+    pub(crate) groups: GroupMap<Box<GroupLog>>,
     /// The tombstones that have not been forgotten.
     pub(crate) tombstones: BTreeMap<GroupId, Tombstone>,
     /// Everything before this position has been written to the files. Later data is still being
@@ -47,7 +47,7 @@ pub(crate) struct SegmentUse {
     pub(crate) end: Position,
     /// Every group that may have live records in this segment, with the range of entry indexes that
     /// it wrote here.
-    pub(crate) groups: BTreeMap<GroupId, Option<IndexRange>>,
+    pub(crate) groups: GroupMap<Option<IndexRange>>,
 }
 
 /// An inclusive range of entry indexes.
@@ -88,7 +88,7 @@ impl Index {
                 payload, carried, ..
             } => {
                 if !carried {
-                    self.groups.remove(&id);
+                    self.groups.remove(id);
                 }
                 let tombstone = Tombstone {
                     payload: payload.clone(),
@@ -115,12 +115,12 @@ impl Index {
                     state_at: at.segment(),
                     ..GroupLog::default()
                 };
-                self.groups.insert(id, group);
+                self.groups.insert(id, Box::new(group));
             }
-            _ => self.groups.entry(id).or_default().apply(stored, at, len),
+            _ => self.groups.get_or_default(id).apply(stored, at, len),
         }
         if let Some(segment) = self.segments.get_mut(&at.segment()) {
-            let range = segment.groups.entry(id).or_default();
+            let range = segment.groups.get_or_default(id);
             if let StoredRecord::Entries { spans, .. } = stored
                 && let (Some(first), Some(last)) = (spans.first(), spans.last())
             {
@@ -134,17 +134,17 @@ impl Index {
 
     /// Returns the total size of the records that hold live entries, in bytes.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        self.groups.values().map(|log| log.runs.bytes()).sum()
+        self.groups.iter().map(|(_, log)| log.runs.bytes()).sum()
     }
 
     /// Truncates every group's log at its first gap, after a replay. Returns the groups that had a
     /// gap or no record of their birth.
     pub(crate) fn truncate_at_gaps(&mut self) -> Vec<GroupId> {
         let mut inconsistent = Vec::new();
-        for (id, group) in &mut self.groups {
+        for (id, group) in self.groups.iter_mut() {
             let whole = group.truncate_at_gap();
             if !whole || group.state_at == 0 {
-                inconsistent.push(*id);
+                inconsistent.push(id);
             }
         }
         inconsistent
@@ -164,7 +164,7 @@ impl Index {
         };
         self.groups
             .iter()
-            .map(|(id, log)| (*id, recovered(log)))
+            .map(|(id, log)| (id, recovered(log)))
             .collect()
     }
 }

@@ -215,9 +215,9 @@ impl Wal {
         let (segment, runs) = {
             let index = self.index.lock();
             let used = index.segments.get(&number);
-            let log = index.groups.get(&group);
+            let log = index.groups.get(group);
             let (used, log) = used.zip(log).ok_or(ReadError::UnknownGroup(group))?;
-            let range = used.groups.get(&group).copied().flatten();
+            let range = used.groups.get(group).copied().flatten();
             let runs: Vec<_> = log.runs_in(number, range).copied().collect();
             (used.segment.clone(), runs)
         };
@@ -253,19 +253,19 @@ impl LiveRecords {
         let Some(segment) = index.segments.get(&number) else {
             return alive;
         };
-        for (id, range) in &segment.groups {
-            if let Some(tombstone) = index.tombstones.get(id)
+        for (id, range) in segment.groups.iter() {
+            if let Some(tombstone) = index.tombstones.get(&id)
                 && tombstone.at == number
             {
                 alive.has_any = true;
                 alive.states.push(StoredRecord::Tombstone {
-                    group: *id,
+                    group: id,
                     payload: tombstone.payload.clone(),
                     carried: true,
                 });
             }
             if let Some(log) = index.groups.get(id) {
-                alive.add(*id, log, log.runs_in(number, *range), number);
+                alive.add(id, log, log.runs_in(number, *range), number);
             }
             if alive.has_any && !all {
                 break;

@@ -82,20 +82,20 @@ impl WalReader {
     /// Returns the extent of a group's log, or `None` if the group is not in the log.
     pub fn extent(&self, group: GroupId) -> Option<Extent> {
         let index = self.index.lock();
-        let log = index.groups.get(&group)?;
+        let log = index.groups.get(group)?;
         Some(log.extent(index.durable))
     }
 
     /// Returns a group's last truncated entry, or `None` if the group is not in the log.
     pub fn truncated(&self, group: GroupId) -> Option<EntryId> {
-        Some(self.index.lock().groups.get(&group)?.state.truncated)
+        Some(self.index.lock().groups.get(group)?.state.truncated)
     }
 
     /// Returns a group's last durable index, or `None` if the group is not in the log. Later
     /// entries must not be applied (invariant 6).
     pub fn durable_index(&self, group: GroupId) -> Option<LogIndex> {
         let index = self.index.lock();
-        let log = index.groups.get(&group)?;
+        let log = index.groups.get(group)?;
         Some(log.durable_index(index.durable))
     }
 
@@ -108,27 +108,27 @@ impl WalReader {
     ) -> Option<(GroupId, LogIndex)> {
         let index = self.index.lock();
         indexes.find(|(group, wanted)| {
-            let log = index.groups.get(group);
+            let log = index.groups.get(*group);
             log.is_some_and(|log| *wanted > log.durable_index(index.durable))
         })
     }
 
     /// Returns the term of an index between the truncation point and the last entry, inclusive.
     pub fn term(&self, group: GroupId, index: LogIndex) -> Option<Term> {
-        self.index.lock().groups.get(&group)?.term(index)
+        self.index.lock().groups.get(group)?.term(index)
     }
 
     /// Returns the snapshot that a group is installing according to the log, whether or not that
     /// record is durable.
     pub fn installing(&self, group: GroupId) -> Option<EntryId> {
         let index = self.index.lock();
-        let installing = &index.groups.get(&group)?.state.installing;
+        let installing = &index.groups.get(group)?.state.installing;
         installing.as_ref().map(|(snapshot, _)| *snapshot)
     }
 
     /// Returns the groups in the log, in ascending order.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.index.lock().groups.keys().copied().collect()
+        self.index.lock().groups.iter().map(|it| it.0).collect()
     }
 
     /// Returns the records to read. Each comes with a reference to its segment, which prevents
@@ -143,7 +143,7 @@ impl WalReader {
         let index = self.index.lock();
         let log = index
             .groups
-            .get(&group)
+            .get(group)
             .ok_or(ReadError::UnknownGroup(group))?;
         let truncated = log.state.truncated.index;
         if from <= truncated {

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tinykv_env::{Env, create_dir_durably};
-use tinykv_raft::GroupId;
+use tinykv_raft::{GroupId, GroupMap};
 
 use crate::codec::next_record;
 use crate::frame::{FRAME_HEADER_BYTES, FrameHeader};
-use crate::index::{GroupLog, Index, SegmentUse, Tombstone};
+use crate::index::{Index, SegmentUse, Tombstone};
 use crate::scan::{Chain, Scan, read_segment_file};
 use crate::segment::{self, Listing, Pool, Segment};
 use crate::stored::StoredRecord;
@@ -145,7 +145,7 @@ fn replay(log_id: u64, scan: &Scan, chain: &Chain) -> Result<Index, WalError> {
                     file: scanned.file.clone(),
                     len: scanned.len,
                 }),
-                groups: std::collections::BTreeMap::new(),
+                groups: GroupMap::default(),
             };
             index.segments.insert(scanned.segment, segment);
         }
@@ -192,10 +192,7 @@ fn replay_frame(
 /// records of any group.
 fn mark_damaged(index: &mut Index, chain: &mut Chain, dir: &Path) {
     for group in index.truncate_at_gaps() {
-        let known = index
-            .groups
-            .get(&group)
-            .is_some_and(|log| log.state.damaged);
+        let known = index.groups.get(group).is_some_and(|log| log.state.damaged);
         if !known && chain.damage.is_empty() {
             chain.damage.push(Damage {
                 path: dir.to_owned(),
@@ -205,7 +202,7 @@ fn mark_damaged(index: &mut Index, chain: &mut Chain, dir: &Path) {
         }
     }
     if !chain.damage.is_empty() {
-        for log in index.groups.values_mut() {
+        for (_, log) in index.groups.iter_mut() {
             log.state.damaged = true;
         }
     }
@@ -246,15 +243,13 @@ fn damage_records(index: &Index, chain: &Chain) -> Vec<StoredRecord> {
     let tombstone = |(id, tombstone): (&GroupId, &Tombstone)| StoredRecord::Tombstone {
         group: *id,
         payload: tombstone.payload.clone(),
-        carried: index.groups.contains_key(id),
+        carried: index.groups.get(*id).is_some(),
     };
-    let carried = |(id, log): (&GroupId, &GroupLog)| {
-        log.state.damaged.then(|| StoredRecord::Carried {
-            group: *id,
-            state: log.state.clone(),
-        })
-    };
-    let carried = index.groups.iter().filter_map(carried);
+    let damaged = index.groups.iter().filter(|(_, log)| log.state.damaged);
+    let carried = damaged.map(|(group, log)| StoredRecord::Carried {
+        group,
+        state: log.state.clone(),
+    });
     index
         .tombstones
         .iter()

@@ -256,7 +256,7 @@ fn copies_take_the_place_of_the_originals_in_a_replay() {
     apply(&entries(vec![span(11, 20, 1), span(21, 49, 2)], true), 6);
     apply(&entries(vec![span(58, 70, 4)], false), 7);
     assert_eq!(index.truncate_at_gaps(), vec![]);
-    let log = &index.groups[&group];
+    let log = index.groups.get(group).expect("a group");
     assert_eq!(log.term(LogIndex(10)), Some(Term(1)));
     assert_eq!(log.term(LogIndex(35)), Some(Term(2)));
     assert_eq!(log.term(LogIndex(57)), Some(Term(3)));
@@ -286,7 +286,8 @@ fn a_gap_in_a_replayed_log_is_reported_and_cut() {
         index.apply(&entries, Position::new(1, 128), 10);
     }
     assert_eq!(index.truncate_at_gaps(), vec![group]);
-    assert_eq!(index.groups[&group].last().index, LogIndex(5));
+    let log = index.groups.get(group).expect("a group");
+    assert_eq!(log.last().index, LogIndex(5));
 }
 
 proptest! {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tinykv_env::{Env, ErrorClass, classify};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{EntryId, GroupId, LogIndex};
+use tinykv_raft::{EntryId, GroupId, GroupMap, LogIndex};
 
 use crate::check::{BatchCheck, check_entry};
 use crate::frame::{SYNC_ALIGN, align};
@@ -285,7 +285,7 @@ impl Wal {
         let records: Vec<StoredRecord> = {
             let index = self.index.lock();
             let carried = |id: &GroupId| {
-                let known = index.groups.get(id).map(|log| log.state.clone());
+                let known = index.groups.get(*id).map(|log| log.state.clone());
                 let state = GroupState {
                     damaged,
                     ..known.unwrap_or_default()
@@ -410,7 +410,7 @@ impl Wal {
             SegmentUse {
                 segment: segment.clone(),
                 end: Position::new(number, 0),
-                groups: std::collections::BTreeMap::new(),
+                groups: GroupMap::default(),
             },
         );
         self.current = Some(segment);

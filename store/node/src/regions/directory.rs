@@ -7,6 +7,7 @@ mod questions;
 mod subsets;
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasherDefault;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
 use dashmap::DashMap;
 use parking_lot::Mutex;
-use tinykv_raft::{GroupId, PeerId, SupportEpoch, Term};
+use tinykv_raft::{GroupHasher, GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
     LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StateMachine,
     StoreId, SupportRenewal, Supporters,
@@ -106,7 +107,7 @@ impl RegionEntry {
 /// The index of all local Raft groups.
 #[derive(Debug, Default)]
 pub struct Directory {
-    by_group: DashMap<GroupId, Arc<RegionEntry>>,
+    by_group: DashMap<GroupId, Arc<RegionEntry>, BuildHasherDefault<GroupHasher>>,
     /// Entries by start key. The key includes the group id because a region and the one that
     /// replaces it may briefly both be present.
     by_start: SkipMap<(Bytes, GroupId), Arc<RegionEntry>>,

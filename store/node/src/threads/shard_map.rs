@@ -4,8 +4,10 @@
 //! created on its parent's shard, or a group that was moved to even out the load. The list is not
 //! stored.
 
+use std::hash::BuildHasherDefault;
+
 use dashmap::DashMap;
-use tinykv_raft::GroupId;
+use tinykv_raft::{GroupHasher, GroupId};
 use tinykv_replica::home_shard;
 
 /// The mapping from each group of a process to its shard.
@@ -14,14 +16,14 @@ pub(crate) struct ShardMap {
     count: usize,
     /// Groups that are not on their home shard. An entry outlives its peer, because the tombstone
     /// stays on that shard.
-    overrides: DashMap<GroupId, usize>,
+    overrides: DashMap<GroupId, usize, BuildHasherDefault<GroupHasher>>,
 }
 
 impl ShardMap {
     pub(crate) fn new(count: usize) -> ShardMap {
         ShardMap {
             count,
-            overrides: DashMap::new(),
+            overrides: DashMap::default(),
         }
     }
 

@@ -1,9 +1,9 @@
 //! A shard's replicas, and the list of those that the current run has touched.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 
-use tinykv_raft::GroupId;
+use tinykv_raft::{GroupId, GroupMap};
 
 use crate::machine::StateMachine;
 use crate::replica::Replica;
@@ -14,7 +14,7 @@ pub(super) struct Replicas<S: StateMachine> {
     slots: Vec<Option<Box<Slot<S>>>>,
     /// The positions of the empty slots.
     free: Vec<usize>,
-    positions: BTreeMap<GroupId, usize>,
+    positions: GroupMap<usize>,
     /// The replicas that the run has yet to finish, lowest group first.
     touched: BinaryHeap<Reverse<Handle>>,
 }
@@ -39,22 +39,22 @@ impl<S: StateMachine> Replicas<S> {
         Replicas {
             slots: Vec::new(),
             free: Vec::new(),
-            positions: BTreeMap::new(),
+            positions: GroupMap::default(),
             touched: BinaryHeap::new(),
         }
     }
 
     pub(super) fn contains(&self, group: GroupId) -> bool {
-        self.positions.contains_key(&group)
+        self.positions.get(group).is_some()
     }
 
     pub(super) fn get(&self, group: GroupId) -> Option<&Replica<S>> {
-        let slot = self.slots[*self.positions.get(&group)?].as_ref()?;
+        let slot = self.slots[*self.positions.get(group)?].as_ref()?;
         Some(&slot.replica)
     }
 
     pub(super) fn get_mut(&mut self, group: GroupId) -> Option<&mut Replica<S>> {
-        let position = *self.positions.get(&group)?;
+        let position = *self.positions.get(group)?;
         self.at(Handle { group, position })
     }
 
@@ -65,7 +65,7 @@ impl<S: StateMachine> Replicas<S> {
 
     /// Returns all replicas, ascending by group.
     pub(super) fn iter(&self) -> impl Iterator<Item = (GroupId, &Replica<S>)> {
-        let slots = self.positions.values().flat_map(|it| &self.slots[*it]);
+        let slots = self.positions.iter().flat_map(|(_, it)| &self.slots[*it]);
         slots.map(|slot| (slot.group, &slot.replica))
     }
 
@@ -90,14 +90,14 @@ impl<S: StateMachine> Replicas<S> {
     }
 
     pub(super) fn remove(&mut self, group: GroupId) -> Option<Replica<S>> {
-        let position = self.positions.remove(&group)?;
+        let position = self.positions.remove(group)?;
         self.free.push(position);
         self.slots[position].take().map(|slot| slot.replica)
     }
 
     /// Returns a replica, which the current run will finish.
     pub(super) fn touch(&mut self, group: GroupId) -> Option<&mut Replica<S>> {
-        let position = *self.positions.get(&group)?;
+        let position = *self.positions.get(group)?;
         let slot = self.slots[position].as_mut()?;
         slot.load += 1;
         if !std::mem::replace(&mut slot.is_touched, true) {
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replicas<S> {
     /// Calls `change` for every replica, ascending by group, and touches those for which it returns
     /// `true`.
     pub(super) fn touch_where(&mut self, mut change: impl FnMut(&mut Replica<S>) -> bool) {
-        for (&group, &position) in &self.positions {
+        for (group, &position) in self.positions.iter() {
             if let Some(slot) = &mut self.slots[position]
                 && change(&mut slot.replica)
                 && !std::mem::replace(&mut slot.is_touched, true)
