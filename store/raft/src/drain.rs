@@ -7,20 +7,68 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::raft::{Raft, RoleState, SendTiming};
 use crate::ready::{Fetch, FetchPurpose, LeadershipChange, Ready, ReadyNumber};
-use crate::types::{Entry, HardState};
+use crate::types::{Entry, HardState, LogIndex};
 
 impl Raft {
-    /// Drains all pending work into a `Ready`, or returns `None` if there is none.
+    /// Drains all pending work into a `Ready`, or returns `None` if there is none. This form is for
+    /// tests, and includes [`Raft::assert_drained`].
     pub fn ready(&mut self, now: Duration) -> Option<Ready> {
         let mut ready = Ready::default();
-        self.fill_ready(&mut ready, now).then_some(ready)
+        if self.fill_ready(&mut ready, now) {
+            return Some(ready);
+        }
+        self.assert_drained();
+        None
     }
 
-    /// Like [`Raft::ready`], but reuses the buffers of `ready`, whose previous content is discarded.
-    /// Returns whether there is any work.
+    /// Returns whether there is any work. If so, it replaces the content of `ready`, whose buffers it
+    /// reuses.
+    #[inline]
     pub fn fill_ready(&mut self, ready: &mut Ready, now: Duration) -> bool {
         self.advance_clock(now);
+        self.may_have_work() && self.drain(ready)
+    }
 
+    /// Checks the shortcuts of a core whose [`Raft::fill_ready`] has just returned `false`.
+    ///
+    /// # Panics
+    /// If a full drain finds work, or if counting the quorums again moves the commit index, the lease
+    /// or the vote hold.
+    pub fn assert_drained(&mut self) {
+        let state = |raft: &Raft| (raft.commit(), raft.lease(), raft.vote_hold_until());
+        let before = state(self);
+        self.advance_commit();
+        self.advance_confirmed();
+        let mut ready = Ready::default();
+        assert!(!self.drain(&mut ready), "a drain was skipped: {ready:?}");
+        assert_eq!(before, state(self), "a quorum was not counted");
+    }
+
+    /// Returns `false` only if a drain would do nothing. That is the case for most calls, and costs a
+    /// tenth of a drain.
+    fn may_have_work(&self) -> bool {
+        let HardState { term, vote, .. } = self.persistence.submitted_hard_state();
+        let has_writes = self.persistence.written() < self.log.last().index
+            || (term, vote) != (self.term, self.vote);
+        if has_writes || self.log.applying() < self.applicable() || !self.outbox.is_empty() {
+            return true;
+        }
+        if self.outbox.reported != Some(self.leadership()) {
+            return true;
+        }
+        let RoleState::Leader(lead) = &self.role_state else {
+            return false;
+        };
+        // A sole voter renews its lease in every drain.
+        self.configuration.voters.len() == 1
+            || self.configuration.is_joint()
+            || lead.transfer.is_some()
+            || lead.pending_reads() > 0
+            || lead.progress.values().any(|it| self.may_send_to(it))
+            || planted(Mutant::LeaseWhileLeading)
+    }
+
+    fn drain(&mut self, ready: &mut Ready) -> bool {
         // Build the leader's messages once per drain, so that all proposals since the last one share a
         // round. The entry that leaves a joint configuration is proposed first, to join that round.
         if matches!(self.role_state, RoleState::Leader(_)) {
@@ -29,7 +77,9 @@ impl Raft {
         }
 
         // Release reads after replicating, because a sole voter confirms its round there.
-        if let RoleState::Leader(lead) = &mut self.role_state {
+        if let RoleState::Leader(lead) = &mut self.role_state
+            && lead.pending_reads() > 0
+        {
             let reads = lead.release_reads(self.log.commit());
             self.outbox.reads.extend(reads);
         }
@@ -127,12 +177,7 @@ impl Raft {
     /// driver.
     fn drain_committed(&mut self, entries: &mut Vec<Entry>) {
         let from = self.log.applying().next();
-        let durable = if planted(Mutant::OwnEntryBeforeFsync) {
-            self.log.last().index
-        } else {
-            self.persistence.durable()
-        };
-        let upto = self.log.commit().min(durable);
+        let upto = self.applicable();
         if from > upto || self.installing.is_some() {
             return;
         }
@@ -157,9 +202,23 @@ impl Raft {
         }
     }
 
-    fn drain_leadership(&mut self) -> Option<LeadershipChange> {
+    /// Returns the last index that is both committed and locally durable.
+    fn applicable(&self) -> LogIndex {
+        let durable = if planted(Mutant::OwnEntryBeforeFsync) {
+            self.log.last().index
+        } else {
+            self.persistence.durable()
+        };
+        self.log.commit().min(durable)
+    }
+
+    fn leadership(&self) -> LeadershipChange {
         let (role, leader, term) = (self.role(), self.leader, self.term);
-        let change = Some(LeadershipChange { role, leader, term });
+        LeadershipChange { role, leader, term }
+    }
+
+    fn drain_leadership(&mut self) -> Option<LeadershipChange> {
+        let change = Some(self.leadership());
         if self.outbox.reported == change {
             return None;
         }

@@ -23,7 +23,7 @@ impl Configuration {
     /// Returns whether `peer` is the only voter.
     pub(crate) fn is_only_voter(&self, peer: PeerId) -> bool {
         let mut voters = self.voters.iter().chain(&self.voters_outgoing);
-        self.is_voter(peer) && voters.all(|voter| *voter == peer)
+        self.voters.len() <= 1 && self.is_voter(peer) && voters.all(|voter| *voter == peer)
     }
 
     /// Returns whether `peer` belongs to the group.
@@ -75,23 +75,34 @@ impl Configuration {
     }
 }
 
-/// Returns the largest value that a majority has reached. The search is quadratic, which for a
-/// handful of voters is cheaper than sorting a copy.
+/// Returns the largest value that a majority has reached.
 fn majority_value<T: Ord + Copy>(
     voters: &BTreeSet<PeerId>,
     value: impl Fn(PeerId) -> T,
 ) -> Option<T> {
+    /// The number of values that are sorted without an allocation.
+    const INLINE_VALUES: usize = 7;
+    if voters.is_empty() {
+        return None;
+    }
     let majority = if planted(Mutant::HalfIsEnough) {
         voters.len().div_ceil(2)
     } else {
         voters.len() / 2 + 1
     };
-    let reached = |least: T| voters.iter().filter(|peer| value(**peer) >= least).count();
-    voters
-        .iter()
-        .map(|peer| value(*peer))
-        .filter(|candidate| reached(*candidate) >= majority)
-        .max()
+    let select = |values: &mut [T]| {
+        values.sort_unstable();
+        values[values.len() - majority]
+    };
+    let mut values = voters.iter().map(|peer| value(*peer));
+    if voters.len() > INLINE_VALUES {
+        return Some(select(&mut Vec::from_iter(values)));
+    }
+    let mut inline = [values.next()?; INLINE_VALUES];
+    for (slot, value) in inline[1..].iter_mut().zip(values) {
+        *slot = value;
+    }
+    Some(select(&mut inline[..voters.len()]))
 }
 
 #[cfg(test)]
@@ -116,6 +127,8 @@ mod tests {
         assert_eq!(configuration(&[], &[]).quorum_value(value), None);
         assert_eq!(configuration(&[7], &[]).quorum_value(value), Some(70));
         assert_eq!(configuration(&[1, 2], &[]).quorum_value(value), Some(10));
+        let nine = [1, 2, 3, 4, 5, 6, 7, 8, 9];
+        assert_eq!(configuration(&nine, &[]).quorum_value(value), Some(50));
         assert_eq!(configuration(&[1, 2, 3], &[]).quorum_value(value), Some(20));
         assert_eq!(
             configuration(&[1, 2, 3, 4], &[]).quorum_value(value),

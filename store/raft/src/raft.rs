@@ -122,6 +122,19 @@ pub(crate) struct Outbox {
     pub(crate) reported: Option<LeadershipChange>,
 }
 
+impl Outbox {
+    /// Returns whether the next Ready would take nothing from here.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+            && self.fetch.is_empty()
+            && self.snapshots.is_empty()
+            && self.reads.is_empty()
+            && self.failed_reads.is_empty()
+            && self.install.is_none()
+            && self.withdraw.is_none()
+    }
+}
+
 /// Whether a message waits for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SendTiming {
@@ -313,7 +326,9 @@ impl Raft {
     /// Records that the state machine has applied all entries up to `index`.
     pub fn on_applied(&mut self, index: LogIndex) {
         self.log.set_applied(index);
-        self.memberships = self.memberships.split_off(&index.next());
+        if !self.memberships.is_empty() {
+            self.memberships = self.memberships.split_off(&index.next());
+        }
         self.maybe_campaign_for_transfer();
     }
 

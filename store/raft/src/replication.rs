@@ -102,9 +102,15 @@ impl Raft {
         }
 
         // Recount the quorums last: the new position may commit entries, and the echo may confirm a
-        // round, on which reads and the lease depend.
-        self.advance_commit();
-        self.advance_confirmed();
+        // round, on which reads and the lease depend. A reply behind the quorum changes neither.
+        let may_commit = progress.matched > self.log.commit();
+        let may_confirm = reply.seq > lead.confirmed.seq;
+        if may_commit {
+            self.advance_commit();
+        }
+        if may_confirm {
+            self.advance_confirmed();
+        }
         Ok(())
     }
 

@@ -2,6 +2,8 @@
 
 use std::mem;
 
+use tinykv_mutants::{Mutant, planted};
+
 use crate::message::{Append, MessageBody, TimeoutNow};
 use crate::progress::Progress;
 use crate::raft::{Raft, RoleState, SendTiming};
@@ -29,7 +31,9 @@ impl Raft {
             // A single voter confirms its own round without sending any message.
             lead.current_round(self.now, self.round_hold);
         }
-        self.advance_confirmed();
+        if is_alone || planted(Mutant::LeaseWhileLeading) {
+            self.advance_confirmed();
+        }
         self.maybe_send_timeout_now();
     }
 
@@ -42,17 +46,27 @@ impl Raft {
             progress.on_entries_sent(upto, bytes);
             is_sent = true;
         }
-        let told = self.log.commit().min(progress.next.previous());
-        let can_wait = matches!(&self.role_state, RoleState::Leader(lead)
-            if lead.deferred_commits.contains(&progress.commit_sent.next()) && told < lead.deferred_commits.end);
-        let is_news =
-            progress.state == PeerState::Replicate && told > progress.commit_sent && !can_wait;
-        if !is_sent && (is_news || progress.heartbeat_due) {
+        if !is_sent && (progress.heartbeat_due || self.is_commit_news(progress)) {
             self.send_append(peer, progress, Vec::new());
             is_sent = true;
         }
         progress.heartbeat_due &= !is_sent;
         progress.sent |= is_sent;
+    }
+
+    /// Returns whether the commit index needs a message of its own to this peer.
+    fn is_commit_news(&self, progress: &Progress) -> bool {
+        let told = self.log.commit().min(progress.next.previous());
+        let can_wait = matches!(&self.role_state, RoleState::Leader(lead)
+            if lead.deferred_commits.contains(&progress.commit_sent.next()) && told < lead.deferred_commits.end);
+        progress.state == PeerState::Replicate && told > progress.commit_sent && !can_wait
+    }
+
+    /// Returns whether [`Raft::replicate`] may have anything for this peer.
+    pub(crate) fn may_send_to(&self, progress: &Progress) -> bool {
+        progress.heartbeat_due
+            || progress.next <= self.log.last().index
+            || self.is_commit_news(progress)
     }
 
     /// Returns the next entries to send to `peer`, if they are in memory and fit its window.

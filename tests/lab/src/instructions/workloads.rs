@@ -183,16 +183,17 @@ fn raft_append(count: u32) {
     let initial = Initial::new(configuration, Duration::ZERO);
     let mut raft = Raft::new(Config::new(FOLLOWER, 1), initial);
     let messages: Vec<Message> = (1..=u64::from(count)).map(append).collect();
+    let mut ready = tinykv_raft::Ready::default();
     counted(|| {
         for message in messages {
             raft.step(message, Duration::ZERO)
                 .expect("a fitting message");
-            while let Some(ready) = raft.ready(Duration::ZERO) {
+            while raft.fill_ready(&mut ready, Duration::ZERO) {
                 raft.on_persisted(ready.number);
                 if let Some(last) = ready.committed.last() {
                     raft.on_applied(last.id.index);
                 }
-                black_box(ready);
+                black_box(&ready);
             }
         }
     });
