@@ -51,7 +51,7 @@ impl Encoder {
     /// Writes one byte.
     #[inline]
     pub fn u8(&mut self, value: u8) {
-        self.out.put_u8(value);
+        self.out.extend_from_slice(&[value]);
     }
 
     /// Writes a boolean as one byte, 0 or 1.
@@ -63,13 +63,13 @@ impl Encoder {
     /// Writes a four-byte number.
     #[inline]
     pub fn u32(&mut self, value: u32) {
-        self.out.put_u32_le(value);
+        self.out.extend_from_slice(&value.to_le_bytes());
     }
 
     /// Writes an eight-byte number.
     #[inline]
     pub fn u64(&mut self, value: u64) {
-        self.out.put_u64_le(value);
+        self.out.extend_from_slice(&value.to_le_bytes());
     }
 
     /// Writes a four-byte length prefix.
@@ -82,7 +82,7 @@ impl Encoder {
     #[inline]
     pub fn bytes(&mut self, value: impl AsRef<[u8]>) {
         self.count(value.as_ref().len());
-        self.out.put_slice(value.as_ref());
+        self.out.extend_from_slice(value.as_ref());
     }
 
     /// Writes a length-prefixed list.
