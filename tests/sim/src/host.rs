@@ -221,6 +221,7 @@ impl<S: StateMachine> Host<S> {
         config.memory_bytes_max = 4 << 10;
         config.defers_commit_notices = id.0 >= FIRST_STORE;
         config.observe = true;
+        config.checks_short_path = true;
         let system = SimEnv::new(id.0);
         system.set_capacity(Some(1 << 40));
         Host {

@@ -80,6 +80,9 @@ pub struct ShardConfig {
     pub observe: bool,
     /// Whether each observed entry includes all its writes. Default false.
     pub observe_writes: bool,
+    /// Whether every run that takes the short path also takes the full one, and asserts that it does
+    /// nothing more. Tests turn this on. Default false.
+    pub checks_short_path: bool,
     /// Whether acknowledged log records were ever found damaged. If so, this store may have lost
     /// all records of some peers (`shard/creation.rs`). Default false.
     pub log_was_damaged: bool,
@@ -120,6 +123,7 @@ impl ShardConfig {
             leader_priority: LeaderPriority::Normal,
             observe: false,
             observe_writes: false,
+            checks_short_path: false,
             log_was_damaged: false,
         }
     }

@@ -15,6 +15,7 @@ mod ready;
 mod receiving;
 mod requests;
 mod retention;
+mod short_path;
 mod snapshot;
 mod splitting;
 mod status;
@@ -94,7 +95,7 @@ pub struct Replica<S: StateMachine> {
     merging: MergeProgress,
 
     /// A snapshot that was stepped into the core and awaits its decision.
-    offered: Option<OfferedSnapshot>,
+    offered: Option<Box<OfferedSnapshot>>,
     /// Snapshots requested by the core. They are taken after this run's entries are applied.
     snapshots_wanted: Vec<SnapshotRequest>,
     /// The snapshots being sent: each receiver and the snapshot's last entry.

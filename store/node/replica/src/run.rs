@@ -31,7 +31,7 @@ pub(crate) struct Run<'a, R> {
     /// The peers to notify when this run's records are durable.
     pub(crate) awaiting: Vec<PersistWaiter>,
     /// A buffer for the work of one Raft core at a time.
-    pub(crate) ready: Ready,
+    pub(crate) ready: Option<Box<Ready>>,
     /// A buffer for the writes of one command at a time. It is empty between commands.
     pub(crate) writes: Vec<Write>,
 }
@@ -69,7 +69,7 @@ impl<'a, R> Run<'a, R> {
             stall: StallDetector::default(),
             supports: SupportEpochs::default(),
             awaiting: Vec::new(),
-            ready: Ready::default(),
+            ready: None,
             writes: Vec::new(),
         }
     }

@@ -102,7 +102,7 @@ struct UnpersistedRun {
 struct Buffers<R> {
     effects: Effects<R>,
     awaiting: Vec<PersistWaiter>,
-    ready: Ready,
+    ready: Option<Box<Ready>>,
     writes: Vec<Write>,
     finished: Vec<Handle>,
 }
@@ -132,7 +132,7 @@ impl<S: StateMachine> Shard<S> {
             buffers: Buffers {
                 effects: Effects::default(),
                 awaiting: Vec::new(),
-                ready: Ready::default(),
+                ready: None,
                 writes: Vec::new(),
                 finished: Vec::new(),
             },
@@ -382,6 +382,11 @@ impl<S: StateMachine> Shard<S> {
     fn finish_group(&mut self, handle: Handle, run: &mut Run<'_, S::Reply>) {
         let group = handle.group;
         if !self.is_shut_down {
+            let replica = self.replicas.at(handle);
+            if replica.is_none_or(|it| it.try_finish_plain(run)) {
+                return;
+            }
+
             // Apply resumes in the run in which the last birth record is known to be durable.
             // Several splits may follow each other.
             self.prepare_split(handle, run);

@@ -32,24 +32,10 @@ impl<S: StateMachine> Replica<S> {
         self.apply_committed(run);
         self.poll_voter_check(run);
 
-        // Alternate between draining and applying until the core has no output. Applying can produce
-        // more: it changes the membership, allows the next fetch, or lets a transfer start.
-        let mut has_appended = false;
-        let mut ready = std::mem::take(&mut run.ready);
-        while !matches!(self.lifecycle, LifecycleState::Removing(_)) {
-            self.hand_over_when_drained(run);
-            if !self.raft.fill_ready(&mut ready, run.now) {
-                break;
-            }
-            has_appended |= !ready.entries.is_empty();
-            self.take_ready(&mut ready, run);
-            self.apply_committed(run);
-            if self.lifecycle.is_damaged() {
-                return;
-            }
+        self.drain_and_apply(run);
+        if self.lifecycle.is_damaged() {
+            return;
         }
-        run.ready = ready;
-        self.time_writes(has_appended, run);
 
         // An accepted snapshot was taken by the drain, so an offer that remains was rejected.
         self.discard_offer(run);
@@ -65,6 +51,29 @@ impl<S: StateMachine> Replica<S> {
         self.poll_transfer(run);
         self.publish_lease(run);
         self.reset_timers_if_woken(run);
+    }
+
+    /// Alternates between draining the core and applying, until the core has no output. Applying can
+    /// produce more: it changes the membership, allows the next fetch, or lets a transfer start.
+    pub(super) fn drain_and_apply(&mut self, run: &mut Run<'_, S::Reply>) {
+        let mut has_appended = false;
+        let mut ready = run.ready.take().unwrap_or_default();
+        while !matches!(self.lifecycle, LifecycleState::Removing(_)) {
+            self.hand_over_when_drained(run);
+            if !self.raft.fill_ready(&mut ready, run.now) {
+                break;
+            }
+            has_appended |= !ready.entries.is_empty();
+            self.take_ready(&mut ready, run);
+            if !self.committed.is_empty() {
+                self.apply_committed(run);
+            }
+            if self.lifecycle.is_damaged() {
+                return;
+            }
+        }
+        run.ready = Some(ready);
+        self.time_writes(has_appended, run);
     }
 
     /// Clears per-run state. Later runs read this run's writes from the engine.
@@ -249,7 +258,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Publishes the current lease to readers. There is no lease from the moment a transfer is
     /// requested until it ends.
-    fn publish_lease(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn publish_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         let may_serve = self.is_leader()
             && self.lifecycle.may_serve()
             && (self.transfer.is_none() || planted(Mutant::LeaseKeptInTransfer))

@@ -38,7 +38,16 @@ pub(super) struct Requests {
 }
 
 impl Requests {
+    pub(super) fn has_reads(&self) -> bool {
+        !self.reads_new.is_empty()
+            || !self.reads_requested.is_empty()
+            || !self.reads_confirmed.is_empty()
+    }
+
     pub(super) fn len(&self) -> usize {
+        if !self.has_reads() {
+            return self.proposed.len();
+        }
         let reads = self
             .reads_requested
             .values()

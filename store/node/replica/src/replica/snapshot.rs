@@ -137,11 +137,11 @@ impl<S: StateMachine> Replica<S> {
         let (group, from) = (self.group, message.from.id);
         let reason = match self.offer_snapshot(&message, &state, run) {
             Ok(()) => {
-                self.offered = Some(OfferedSnapshot {
+                self.offered = Some(Box::new(OfferedSnapshot {
                     state,
                     handle,
                     sources,
-                });
+                }));
                 return;
             }
             Err(reason) => reason,

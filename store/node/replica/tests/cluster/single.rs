@@ -50,6 +50,7 @@ pub(crate) struct Single {
 impl Single {
     pub(crate) fn new() -> Single {
         let mut config = ShardConfig::new(HERE.store, 1);
+        config.checks_short_path = true;
         config.memory_bytes_max = 1;
         Single {
             shard: Shard::new(config, Box::new(|_| Lists::default())),

@@ -148,6 +148,7 @@ impl Store {
     pub(crate) fn start(&mut self, now: u64, out: &mut Outbox) {
         self.starts += 1;
         let mut config = ShardConfig::new(self.id, self.random.next());
+        config.checks_short_path = true;
         config.observe = true;
         config.hibernate_after_ticks = self.habits.hibernate_after;
         self.liveness = StoreLiveness::new(self.starts, LivenessConfig::default());
