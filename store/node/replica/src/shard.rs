@@ -42,6 +42,10 @@ pub use self::handover::Handover;
 pub use self::placing::{RecoveredShard, divide_recovered};
 pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
 
+/// Ticks for which a commit waits for an append to carry it, before the stores' heartbeats list it. A
+/// listed commit costs each follower a visit. Reads on followers ask for the commit, and do not wait.
+const COMMIT_NOTICE_TICKS: u64 = 10;
+
 /// Creates a group's state machine when its local peer is created or recovered.
 pub type Factory<S> = Box<dyn Fn(GroupId) -> S + Send>;
 
@@ -68,8 +72,9 @@ pub struct Shard<S: StateMachine> {
     tombstones_awaiting_split: BTreeSet<GroupId>,
     hibernation: HibernationIndex,
     timers: TimerWheel,
-    /// Settled leaders whose followers may not know their commit index.
-    unannounced: Vec<GroupId>,
+    /// Settled leaders whose followers may not know their commit index, each after the tick at which it
+    /// is listed.
+    unannounced: VecDeque<(u64, GroupId)>,
     supports: SupportEpochs,
     /// Whether some peer can make progress once the runs in `unpersisted` are durable.
     awaits_log: bool,
@@ -143,7 +148,7 @@ impl<S: StateMachine> Shard<S> {
             tombstones_awaiting_split: BTreeSet::new(),
             hibernation: HibernationIndex::default(),
             timers: TimerWheel::default(),
-            unannounced: Vec::new(),
+            unannounced: VecDeque::new(),
             supports: SupportEpochs::default(),
             awaits_log: false,
             fresh: BTreeSet::new(),
@@ -364,7 +369,8 @@ impl<S: StateMachine> Shard<S> {
         let limit = self.config.hibernate_after_ticks;
         let pace = replica.tick_rate(limit);
         if pace == TickRate::Slow && replica.queue_commit_notice() {
-            self.unannounced.push(handle.group);
+            let due = self.timers.tick() + COMMIT_NOTICE_TICKS;
+            self.unannounced.push_back((due, handle.group));
         }
         self.hibernation
             .set_tick_rate(handle.group, replica.timer.tick_rate, pace);

@@ -164,7 +164,9 @@ impl<S: StateMachine> Shard<S> {
         }
         self.check_disk_stall(run);
         run.supports.on_tick();
-        for group in self.unannounced.drain(..) {
+        self.timers.advance();
+        let tick = self.timers.tick();
+        while let Some((_, group)) = self.unannounced.pop_front_if(|it| it.0 <= tick) {
             if let Some((entry, stores)) = self
                 .replicas
                 .get_mut(group)
@@ -175,7 +177,6 @@ impl<S: StateMachine> Shard<S> {
                     .extend(stores.map(|store| (store, group, entry)));
             }
         }
-        self.timers.advance();
         while let Some(group) = self.timers.pop() {
             let replica = self.replicas.get_mut(group);
             if let Some(ticks) =

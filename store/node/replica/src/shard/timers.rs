@@ -36,6 +36,11 @@ impl TimerWheel {
         }
     }
 
+    /// Returns the number of ticks so far.
+    pub(super) fn tick(&self) -> u64 {
+        self.tick
+    }
+
     /// Begins the next tick.
     pub(super) fn advance(&mut self) {
         self.tick += 1;
