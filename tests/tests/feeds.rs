@@ -27,7 +27,9 @@ struct Site {
 
 impl Site {
     async fn start(stores: usize) -> Checked<Site> {
-        let cluster = scenario::start(Cluster::new(crate::binary(), 1, stores)?).await?;
+        let planned = Cluster::new(crate::binary(), 1, stores)?;
+        let planned = planned.with_store_arguments(&["--hibernate-after-s=3"]);
+        let cluster = scenario::start(planned).await?;
         let options = TransactionOptions::default().deadline(PATIENCE);
         Ok(Site {
             raw: load::client(&cluster.placements(), PATIENCE).await?,

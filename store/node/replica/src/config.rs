@@ -89,8 +89,16 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// The recommended idle time before hibernation: three seconds at the default tick.
-    pub const HIBERNATE_AFTER_TICKS: u32 = 60;
+    /// The recommended idle time before hibernation: 30 seconds at the default tick. Falling asleep costs
+    /// more messages than a settled group sends in that time.
+    pub const HIBERNATE_AFTER_TICKS: u32 = 600;
+
+    /// Returns the ticks between two visits of a settled peer: five seconds at the default tick. Idle time
+    /// is counted in these steps, so they are shorter if groups hibernate early.
+    pub(crate) fn slow_ticks(&self) -> u32 {
+        let limit = self.hibernate_after_ticks.unwrap_or(u32::MAX);
+        (limit / 6).clamp(20, 100)
+    }
 
     /// Returns the default settings.
     pub fn new(store: StoreId, seed: u64) -> ShardConfig {

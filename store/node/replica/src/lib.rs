@@ -96,7 +96,7 @@
 //!
 //! A timer wheel ticks each replica at its own pace (`shard/timers.rs`). A replica with work in
 //! progress gets every tick. Once the stores support each other ([`Shard::set_uses_support`]), a
-//! settled one gets every twentieth, and the stores' heartbeats renew its lease and detect failures
+//! settled one gets every hundredth, and the stores' heartbeats renew its lease and detect failures
 //! (`store_support.rs`). A hibernating one gets none.
 //!
 //! # Hibernation

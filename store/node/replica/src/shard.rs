@@ -127,6 +127,7 @@ impl<S: StateMachine> Shard<S> {
         Shard {
             wanted_priority: config.leader_priority,
             stall: StallDetector::default(),
+            timers: TimerWheel::new(config.slow_ticks()),
             config,
             factory,
             replicas: Replicas::new(),
@@ -147,7 +148,6 @@ impl<S: StateMachine> Shard<S> {
             is_store_stalled: false,
             tombstones_awaiting_split: BTreeSet::new(),
             hibernation: HibernationIndex::default(),
-            timers: TimerWheel::default(),
             unannounced: VecDeque::new(),
             supports: SupportEpochs::default(),
             awaits_log: false,

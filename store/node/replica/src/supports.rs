@@ -7,8 +7,8 @@ use tinykv_raft::{Message, MessageBody, SupportEpoch};
 use crate::region::StoreId;
 use crate::store_support::SupportChange;
 
-/// Ticks for which a store's support stays wanted. Every awake leader is ticked within that time.
-const WANTED_TICKS: u32 = 25;
+/// Ticks for which a store's support stays wanted after the next visit of a settled leader is due.
+const WANTED_MARGIN_TICKS: u32 = 5;
 
 /// The current epochs, as [`crate::Event::Support`] reported them, and the support that the shard's
 /// leaders want.
@@ -46,9 +46,10 @@ impl SupportEpochs {
         }
     }
 
-    /// Records that an awake leader has a peer on `store`.
-    pub(crate) fn want(&mut self, store: StoreId) {
-        self.has_changed |= self.wanted.insert(store, WANTED_TICKS).is_none();
+    /// Records that an awake leader has a peer on `store`. It repeats the call within `slow_ticks`.
+    pub(crate) fn want(&mut self, store: StoreId, slow_ticks: u32) {
+        let ticks = slow_ticks + WANTED_MARGIN_TICKS;
+        self.has_changed |= self.wanted.insert(store, ticks).is_none();
     }
 
     pub(crate) fn is_any_wanted(&self) -> bool {

@@ -138,7 +138,7 @@ pub struct Settings {
 
     /// Seconds without a request after which a region hibernates and sends no heartbeats until its
     /// next request; 0 for never
-    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     pub hibernate_after_s: u32,
 
     /// Whether leaders serve reads under a lease, without contacting a majority

@@ -25,8 +25,8 @@ use super::replicated_cluster;
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the splits, and for the new regions to have leaders and all their replicas.
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Idle time before a measurement: several times the default of `--hibernate-after-s`.
-const HIBERNATION_WAIT: Duration = Duration::from_secs(30);
+/// Idle time before a measurement: twice the default of `--hibernate-after-s`.
+const HIBERNATION_WAIT: Duration = Duration::from_secs(60);
 /// Duration of the resource usage measurement.
 const MEASUREMENT_TIME: Duration = Duration::from_secs(60);
 /// Number of hibernating regions that are read, one at a time.

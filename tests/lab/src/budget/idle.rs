@@ -16,7 +16,7 @@ use crate::child::Server;
 /// The port of a playground's first store, without an offset.
 const STORE_PORT: u16 = 20_160;
 /// Idle time before the measurement: longer than the default of `--hibernate-after-s`.
-const HIBERNATION: Duration = Duration::from_secs(5);
+const HIBERNATION: Duration = Duration::from_secs(45);
 /// Minimum duration of the measurement in seconds, so that it includes periodic tasks.
 const SECONDS_MIN: u64 = 5;
 

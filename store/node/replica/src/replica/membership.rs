@@ -213,10 +213,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Repeats the dismissals of a group that never hibernates, at doubling intervals. A peer that was
+    /// Repeats the dismissals at doubling intervals, until the group hibernates. A peer that was
     /// down may have lost the log that names the others, and then cannot ask them.
     pub(super) fn maybe_repeat_dismissals(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
-        if self.dismissed.is_empty() || run.config.hibernate_after_ticks.is_some() {
+        if self.dismissed.is_empty() {
             return;
         }
         let round = |ticks: u32| (ticks / DISMISSAL_REPEAT_TICKS).checked_ilog2();

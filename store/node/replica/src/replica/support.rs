@@ -65,7 +65,7 @@ impl<S: StateMachine> Replica<S> {
         self.raft.use_support(run.config.vote_hold_supported);
         if self.is_leader() {
             self.other_peers()
-                .for_each(|peer| run.supports.want(peer.store));
+                .for_each(|peer| run.supports.want(peer.store, run.config.slow_ticks()));
         }
     }
 

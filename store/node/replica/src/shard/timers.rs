@@ -4,22 +4,30 @@ use tinykv_raft::GroupId;
 
 use crate::replica::{TickRate, Timer};
 
-/// The ticks between two visits of a replica whose pace is [`TickRate::Slow`].
-const SLOW_TICKS: u64 = 20;
-
-/// Number of buckets, which cover the current tick and all that can be scheduled.
-const BUCKETS: usize = SLOW_TICKS as usize + 1;
-
 /// The groups that are due at each of the next ticks. An entry counts only if its replica's [`Timer`]
 /// names the same tick, so none is ever searched for or removed early.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TimerWheel {
     /// The number of ticks so far.
     tick: u64,
-    buckets: [Vec<GroupId>; BUCKETS],
+    /// The ticks between two visits of a replica whose pace is [`TickRate::Slow`].
+    slow_ticks: u64,
+    /// One bucket for the current tick, and one for each that can be scheduled.
+    buckets: Vec<Vec<GroupId>>,
+    /// The number of entries in all buckets.
+    len: usize,
 }
 
 impl TimerWheel {
+    pub(super) fn new(slow_ticks: u32) -> TimerWheel {
+        TimerWheel {
+            tick: 0,
+            slow_ticks: slow_ticks.into(),
+            buckets: (0..=slow_ticks).map(|_| Vec::new()).collect(),
+            len: 0,
+        }
+    }
+
     /// Sets a replica's pace, and makes sure that it is visited in time.
     pub(super) fn schedule(&mut self, group: GroupId, timer: &mut Timer, pace: TickRate) {
         if std::mem::replace(&mut timer.tick_rate, pace) == TickRate::Hibernating {
@@ -27,12 +35,13 @@ impl TimerWheel {
         }
         let due = match pace {
             TickRate::Fast => self.tick + 1,
-            TickRate::Slow => (timer.last + SLOW_TICKS).max(self.tick + 1),
+            TickRate::Slow => (timer.last + self.slow_ticks).max(self.tick + 1),
             TickRate::Hibernating => return,
         };
         if timer.due.is_none_or(|earlier| due < earlier) {
             timer.due = Some(due);
-            self.buckets[bucket(due)].push(group);
+            self.bucket(due).push(group);
+            self.len += 1;
         }
     }
 
@@ -48,16 +57,18 @@ impl TimerWheel {
 
     /// Removes and returns a group that may be due at the current tick.
     pub(super) fn pop(&mut self) -> Option<GroupId> {
-        self.buckets[bucket(self.tick)].pop()
+        let group = self.bucket(self.tick).pop()?;
+        self.len -= 1;
+        Some(group)
     }
 
     /// Returns the number of ticks since the replica's last one, if it is due now. A replica that has
     /// slowed down since it was scheduled is scheduled again.
     pub(super) fn take_elapsed_ticks(&mut self, group: GroupId, timer: &mut Timer) -> Option<u32> {
         timer.due.take_if(|due| *due == self.tick)?;
-        let ticks = (self.tick - timer.last).min(SLOW_TICKS);
+        let ticks = (self.tick - timer.last).min(self.slow_ticks);
         if timer.tick_rate == TickRate::Hibernating
-            || (timer.tick_rate == TickRate::Slow && ticks < SLOW_TICKS)
+            || (timer.tick_rate == TickRate::Slow && ticks < self.slow_ticks)
         {
             self.schedule(group, timer, timer.tick_rate);
             return None;
@@ -68,12 +79,12 @@ impl TimerWheel {
 
     /// Returns whether no group is scheduled.
     pub(super) fn is_empty(&self) -> bool {
-        self.buckets.iter().all(Vec::is_empty)
+        self.len == 0
     }
-}
 
-fn bucket(tick: u64) -> usize {
-    (tick % BUCKETS as u64) as usize
+    fn bucket(&mut self, tick: u64) -> &mut Vec<GroupId> {
+        &mut self.buckets[(tick % (self.slow_ticks + 1)) as usize]
+    }
 }
 
 #[cfg(test)]
@@ -83,7 +94,7 @@ mod tests {
     /// Returns the ticks at which a replica is visited, if each tick is preceded by a run that leaves
     /// it at the given pace.
     fn visits(ticks: u64, pace: impl Fn(u64) -> TickRate) -> Vec<u64> {
-        let (mut wheel, mut timer) = (TimerWheel::default(), Timer::default());
+        let (mut wheel, mut timer) = (TimerWheel::new(20), Timer::default());
         let mut visits = Vec::new();
         for tick in 1..=ticks {
             wheel.schedule(GroupId(1), &mut timer, pace(tick));
