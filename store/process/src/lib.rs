@@ -10,6 +10,7 @@
 //! only this crate and `tinykv-client`.
 
 pub mod accept;
+mod cgroup;
 pub mod clones;
 pub mod connections;
 pub mod descriptors;

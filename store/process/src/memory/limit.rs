@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-/// The mount point of the cgroup file system.
-const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
+use crate::cgroup::{self, ReadFile};
 
 /// The memory size assumed if the machine does not report one.
 const FALLBACK_BYTES: u64 = 2 << 30;
@@ -15,7 +14,7 @@ pub fn system_budget() -> u64 {
     budget_from(&|path| std::fs::read_to_string(path).ok())
 }
 
-fn budget_from(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
+fn budget_from(read: ReadFile<'_>) -> u64 {
     let machine = machine_memory(read).unwrap_or(FALLBACK_BYTES);
     match cgroup_limit(read) {
         Some(limit) if limit < machine => limit / 8 * 7,
@@ -23,7 +22,7 @@ fn budget_from(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
     }
 }
 
-fn machine_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+fn machine_memory(read: ReadFile<'_>) -> Option<u64> {
     let text = read(Path::new("/proc/meminfo"))?;
     let total = text
         .lines()
@@ -33,27 +32,10 @@ fn machine_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 }
 
 /// Returns the lowest memory limit among the process's cgroup and its ancestors.
-fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let limits = groups.lines().flat_map(|line| {
-        // Hierarchy, controllers, path: `4:memory:/a/b`, or `0::/a/b` in version 2.
-        let mut fields = line.splitn(3, ':');
-        let (_, controllers, path) = (fields.next(), fields.next(), fields.next());
-        let mount = Path::new(CGROUP_MOUNT);
-        let (mount, files): (_, &[&str]) = match controllers {
-            Some("") => (mount.to_owned(), &["memory.max", "memory.high"]),
-            Some(names) if names.split(',').any(|name| name == "memory") => {
-                (mount.join("memory"), &["memory.limit_in_bytes"])
-            }
-            _ => return Vec::new(),
-        };
-        let path = Path::new(path.unwrap_or_default().trim_start_matches('/'));
-        // Inside a container the path may be the host's. Then only the mount root exists, and that
-        // is the container's cgroup.
-        let groups = path.ancestors().map(|group| mount.join(group));
-        let paths = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
-        paths.collect()
-    });
+fn cgroup_limit(read: ReadFile<'_>) -> Option<u64> {
+    const FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let groups = cgroup::directories("memory", read);
+    let limits = groups.iter().flat_map(|it| FILES.map(|file| it.join(file)));
     // The value "max" means no limit, and is skipped because it does not parse as a number.
     let limits = limits.filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
     limits.min()
