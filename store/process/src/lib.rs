@@ -13,6 +13,7 @@ pub mod accept;
 mod cgroup;
 pub mod clones;
 pub mod connections;
+pub mod cpu;
 pub mod descriptors;
 pub mod ending;
 pub mod failure;
