@@ -197,6 +197,10 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         damaged_regions: stats.damaged_regions_id.clone(),
         slow_score: stats.slow_score,
         timer_delay_us: heartbeat.timer_delay_us,
+        cpu: heartbeat.cpu.map(|it| crate::view::CpuStats {
+            used: it.used_millicores,
+            spare: it.spare_millicores,
+        }),
         read_from_ms: heartbeat.read_from_ms,
         splits: SplitThresholds {
             size_bytes: heartbeat.region_split_size,

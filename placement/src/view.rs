@@ -38,7 +38,8 @@ pub(crate) use space::Purpose;
 pub use space::SpaceHistory;
 pub use starvation::Starvation;
 pub use stores::{
-    FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats, StoreView,
+    CpuStats, FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats,
+    StoreView,
 };
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
@@ -168,7 +169,7 @@ impl ClusterView {
         now: Duration,
     ) -> bool {
         let damaged = self.damaged_peers(store, &stats);
-        self.on_timer_delay(store, stats.timer_delay_us.unwrap_or(0), settings, now);
+        self.update_starvation(store, &stats, settings, now);
         self.reachability.on_report(store, &stats.unreached, now);
         match self.stores.get_mut(&store) {
             Some(known) => {

@@ -122,6 +122,8 @@ pub struct StoreStats {
     pub slow_score: u64,
     /// The median delay of its recent timers in microseconds, if it reports one.
     pub timer_delay_us: Option<u64>,
+    /// Its use of the processors, if it reports that.
+    pub cpu: Option<CpuStats>,
     /// The time in milliseconds as of which a long-running reader on the store reads transactional
     /// keys.
     pub read_from_ms: Option<u64>,
@@ -141,6 +143,27 @@ impl StoreStats {
     /// Returns whether the disk is full or stalled.
     pub fn cannot_write(&self) -> bool {
         self.is_out_of_space || self.stalled_ms.is_some()
+    }
+}
+
+/// A store's processor time during the last seconds, in thousandths of a core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CpuStats {
+    /// The time that the store has used.
+    pub used: u64,
+    /// The further time that it could have used.
+    pub spare: u64,
+}
+
+impl CpuStats {
+    /// Returns the most that the store can use.
+    pub fn capacity(self) -> u64 {
+        self.used.saturating_add(self.spare)
+    }
+
+    /// Returns whether the store uses about nine tenths of its capacity, or more.
+    pub fn is_at_limit(self) -> bool {
+        self.spare < self.used / 8
     }
 }
 

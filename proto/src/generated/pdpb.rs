@@ -791,6 +791,19 @@ pub struct StoreHeartbeatRequest {
     /// The secret of the fence that has stopped this store, if any.
     #[prost(bytes = "bytes", tag = "1035")]
     pub raised_fence: ::prost::bytes::Bytes,
+    /// The store's use of its processors. Older releases, and systems without /proc, send none.
+    #[prost(message, optional, tag = "1036")]
+    pub cpu: ::core::option::Option<CpuStats>,
+}
+/// TinyKV: a store's processor time during the last seconds, in thousandths of a core.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CpuStats {
+    /// The time that the store has used.
+    #[prost(uint64, tag = "1")]
+    pub used_millicores: u64,
+    /// The further time that its machine, its quota and its shards would have allowed.
+    #[prost(uint64, tag = "2")]
+    pub spare_millicores: u64,
 }
 /// TinyKV: the parts of a store's disk use.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -413,6 +413,18 @@ impl<S: StateMachine> NodeHandle<S> {
         }
     }
 
+    /// Returns the total time for which each shard's thread has been awake.
+    pub fn shard_busy_times(&self) -> Vec<Duration> {
+        let shards = self.inner.shards.health().iter();
+        let times = shards.map(|it| it.busy_us.load(Ordering::Relaxed));
+        times.map(Duration::from_micros).collect()
+    }
+
+    /// Returns the number of the shard that runs `group`.
+    pub fn shard_of(&self, group: GroupId) -> usize {
+        self.inner.shards.shard_map().shard_of(group)
+    }
+
     pub(crate) fn metrics(&self) -> &NodeMetrics {
         &self.inner.metrics
     }

@@ -39,6 +39,7 @@ pub struct RegionsContext {
     flows: Arc<Flows>,
     /// The splits by load that placement requests.
     split_requests: Arc<load_split::Requests>,
+    cpu_use: Arc<load_split::PublishedCpuUse>,
 }
 
 impl RegionsContext {
@@ -61,6 +62,7 @@ impl RegionsContext {
             sizes: Arc::default(),
             flows: Arc::default(),
             split_requests: Arc::default(),
+            cpu_use: Arc::default(),
         }
     }
 }

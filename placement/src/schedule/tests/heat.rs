@@ -170,3 +170,32 @@ fn a_split_is_requested_only_if_further_stores_can_share_the_load() {
     assert_eq!(parts(4, 1_000, 4), None);
     assert_eq!(parts(4, 50_000, 0), None);
 }
+
+#[test]
+fn a_split_is_requested_only_if_the_store_is_at_its_limit_and_another_has_room() {
+    let is_requested = |stores, leader_spare, others| {
+        let mut world = spread(stores);
+        heat(&mut world, 1, 50_000, 0);
+        for id in 1..=stores {
+            let (used, spare) = if id == 1 {
+                (1_000, leader_spare)
+            } else {
+                others
+            };
+            world.stats(id, |it| {
+                it.cpu = Some(crate::view::CpuStats { used, spare })
+            });
+        }
+        !Cluster::new(&world.view, &world.settings, NOW)
+            .load_splits()
+            .is_empty()
+    };
+    for stores in [3, 9] {
+        assert!(is_requested(stores, 100, (100, 900)));
+        assert!(is_requested(stores, 0, (950, 50)), "smaller batches");
+        assert!(!is_requested(stores, 400, (100, 900)));
+        for shared in [0, 100, 300, 900] {
+            assert!(!is_requested(stores, shared, (600, shared)), "one machine");
+        }
+    }
+}

@@ -7,7 +7,7 @@ use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
 use super::*;
-use crate::view::{Amount, TrafficSample};
+use crate::view::{Amount, CpuStats, TrafficSample};
 
 /// The keys with load, which begin in one region.
 const KEYS: std::ops::Range<u64> = 6..1_000_006;
@@ -48,6 +48,8 @@ const UNIFORM: [Workload; 4] = [
 struct Model {
     cluster: Simulation,
     workload: Workload,
+    /// The calls per second from which stores split without a request.
+    own_threshold: f64,
     random: TestRng,
     /// The seconds for which each region has been due for a split.
     watched: BTreeMap<GroupId, u32>,
@@ -85,6 +87,7 @@ impl Model {
         Model {
             cluster,
             workload,
+            own_threshold: f64::INFINITY,
             random: TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]),
             watched: BTreeMap::new(),
         }
@@ -103,7 +106,7 @@ impl Model {
         (hot, hot + uniform * (1.0 - self.workload.hot_key))
     }
 
-    /// Returns each store's cost per call in ascending order. Writes cost more than placement assumes.
+    /// Returns each store's cost per call. Writes cost more than placement assumes.
     fn costs(&self) -> Vec<f64> {
         let mut costs = vec![0.0; self.cluster.view.stores.len()];
         for known in self.cluster.view.regions.values() {
@@ -116,8 +119,19 @@ impl Model {
                 costs[peer.store.0 as usize - 1] += cost * self.share(&known.region).1;
             }
         }
-        costs.sort_by(f64::total_cmp);
         costs
+    }
+
+    /// Reports each store's use of its one core, and returns the calls per second.
+    fn report_cpu(&mut self) -> f64 {
+        let costs = self.costs();
+        let highest = costs.iter().copied().fold(0.0, f64::max);
+        for (store, cost) in self.cluster.view.stores.values_mut().zip(costs) {
+            let used = (1_000.0 * cost / highest) as u64;
+            let spare = 1_000_u64.saturating_sub(used);
+            store.stats.cpu = Some(CpuStats { used, spare });
+        }
+        self.workload.capacity / highest
     }
 
     fn run(&mut self, seconds: u64) {
@@ -135,13 +149,13 @@ impl Model {
             for decision in plan(view, settings, *now) {
                 self.cluster.begin(decision);
             }
-            let rate = self.workload.capacity / self.costs().last().expect("a store");
+            let rate = self.report_cpu();
             for region in regions {
                 let (hot, share) = self.share(&region);
                 let calls = rate * share * self.noise();
                 self.report(region.id, calls);
                 let request = splits.values().flatten().find(|it| it.region == region.id);
-                let is_due = calls >= request.map_or(SPLIT_QPS, |_| SPLIT_QPS / 10.0);
+                let is_due = calls >= request.map_or(self.own_threshold, |_| SPLIT_QPS / 10.0);
                 let watched = self.watched.entry(region.id).or_default();
                 *watched = if is_due { *watched + 1 } else { 0 };
                 if *watched > 5 && hot < 0.75 * share {
@@ -260,7 +274,8 @@ fn a_hot_key_gets_a_store_of_its_own_without_endless_splits() {
         );
         model.run(60);
         model.assert_stable(seed);
-        assert!(model.costs()[8] < 0.4, "seed {seed}: {:?}", model.costs());
+        let costs = model.costs();
+        assert!(costs.iter().all(|it| *it < 0.4), "seed {seed}: {costs:?}");
     }
 }
 
@@ -282,6 +297,7 @@ fn regions_near_the_hot_threshold_do_not_pass_back_and_forth() {
         },
         0,
     );
+    model.own_threshold = SPLIT_QPS;
     model.run(150);
     model.assert_spread(0);
     model.cluster.begun.clear();

@@ -151,8 +151,9 @@ impl<S: StateMachine> ShardThread<S> {
     /// Waits for input until `due`, reads the sockets and takes the inbox's items.
     fn receive(&mut self, due: Duration, items: &mut Vec<Item<S>>) {
         let inbox = &self.shards.inboxes()[self.number];
-        let patience = due.saturating_sub(self.env.now());
-        self.health().running_since.set(None);
+        let now = self.env.now();
+        let patience = due.saturating_sub(now);
+        self.health().on_sleep(now);
         inbox.sleep(self.shard.awaits_log(), |may_block| {
             self.connections
                 .wait(if may_block { patience } else { Duration::ZERO });

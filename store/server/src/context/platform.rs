@@ -25,6 +25,7 @@ use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::storage::reserve::DiskState;
 use tinykv_node::transport::Unreachable;
+use tinykv_process::cpu::CpuCounters;
 use tinykv_process::identity::Registrations;
 use tinykv_process::process::Stop;
 use tinykv_proto::store::{
@@ -85,6 +86,10 @@ pub trait Runtime {
     fn backup_place_without_keys(&self, url: &str) -> Result<Location, tinykv_backup::Error>;
     /// Returns the number of processors.
     fn processors(&self) -> usize;
+    /// Returns the counters of processor time, if the system has them.
+    fn cpu_counters(&self) -> Option<CpuCounters> {
+        None
+    }
     /// Returns the function that reads the processor time of its calling thread.
     fn thread_clock(&self) -> fn() -> Duration {
         || Duration::ZERO
@@ -167,6 +172,14 @@ pub trait LocalNode {
     /// Returns the node's statistics.
     fn stats(&self) -> NodeStats {
         NodeStats::default()
+    }
+    /// Returns the total time for which each shard has been busy, if that is measured.
+    fn shard_busy_times(&self) -> Vec<Duration> {
+        Vec::new()
+    }
+    /// Returns the number of the shard that runs `group`.
+    fn shard_of(&self, _group: GroupId) -> usize {
+        0
     }
     /// Returns the store's links and readiness.
     fn network(&self) -> Option<pdpb::NetworkStats> {

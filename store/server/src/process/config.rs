@@ -127,9 +127,10 @@ pub struct Settings {
     pub region_split_size: ByteSize,
 
     /// Split a region that serves this many requests per second for five seconds, if a split would
-    /// divide the load; each key of a batch counts as a request; 0 for never
-    #[arg(long, value_name = "REQUESTS", default_value_t = 2500)]
-    pub region_split_qps: u64,
+    /// divide the load; each key of a batch counts as a request; 0 for never [default: 2500, but only
+    /// if the region's shard or store is at its limit and another has room]
+    #[arg(long, value_name = "REQUESTS")]
+    pub region_split_qps: Option<u64>,
 
     /// Like --region-split-qps, but for bytes read and written per second: bytes, or a number with
     /// KiB, MiB or GiB; 0 for never
@@ -227,11 +228,10 @@ impl Settings {
                 SPLIT_SIZE_MIN >> 10
             )));
         }
-        if (1..SPLIT_QPS_MIN).contains(&self.region_split_qps) {
+        if let Some(requests @ 1..SPLIT_QPS_MIN) = self.region_split_qps {
             return Err(Failure::configuration(format!(
-                "--region-split-qps of {} requests a second is too small; at least \
-                 {SPLIT_QPS_MIN}, or 0 for never",
-                self.region_split_qps
+                "--region-split-qps of {requests} requests a second is too small; at least \
+                 {SPLIT_QPS_MIN}, or 0 for never"
             )));
         }
         if (1..SPLIT_FLOW_MIN).contains(&self.region_split_flow.0) {
@@ -259,7 +259,8 @@ impl Settings {
     /// Returns the load thresholds for splitting a region.
     pub fn load_thresholds(&self) -> Thresholds {
         Thresholds {
-            requests_per_s: self.region_split_qps,
+            requests_per_s: self.region_split_qps.unwrap_or(SPLIT_QPS_DEFAULT),
+            needs_relief: self.region_split_qps.is_none(),
             bytes_per_s: self.region_split_flow.0,
         }
     }
@@ -326,6 +327,8 @@ fn sentinel_name(text: &str) -> Result<String, String> {
 const SPLIT_SIZE_MIN: u64 = 64 << 10;
 /// Minimum load thresholds for splitting. Any store can serve this much load in one region.
 const SPLIT_QPS_MIN: u64 = 50;
+/// The threshold without `--region-split-qps`.
+const SPLIT_QPS_DEFAULT: u64 = 2_500;
 const SPLIT_FLOW_MIN: u64 = 64 << 10;
 
 /// One `key=value` of `--labels`.
@@ -435,6 +438,12 @@ mod tests {
         assert_eq!(loads(&changed), (50, 64 << 10));
         let never = ["--region-split-qps=0", "--region-split-flow=0"];
         assert_eq!(loads(&never), (0, 0));
+        let unrelieved = |arguments: &[&str]| {
+            let loads = parse(arguments).expect("settings").load_thresholds();
+            loads.without_relief().requests_per_s
+        };
+        assert_eq!(unrelieved(&[]), 0);
+        assert_eq!(unrelieved(&["--region-split-qps=2500"]), 2_500);
     }
 
     #[test]

@@ -11,14 +11,17 @@
 //! and the reason is counted (`tinykv_store_load_splits`) and logged once. The region is then
 //! ignored for a while ([`watch::COOLDOWN`]), because such a load is unlikely to change within a second.
 //!
-//! The thresholds are fixed, and only placement knows whether other stores could take some of the load.
-//! Its `Requests` lower the thresholds for single regions, and give a number of parts.
+//! Each further region makes the batches of writes smaller, so a split must be of use. With the default
+//! threshold of requests, the store splits by itself only if the region's shard is saturated and another
+//! has room (`utilization`). Placement knows whether other stores could take some of the load. Its
+//! `Requests` lower the thresholds for single regions, and give a number of parts.
 //!
 //! All decision logic is pure: the time, the rates and the reservoir's seed are passed in.
 //!
 //! Limits: `SAMPLES_MAX` samples per watched region, and `SPLITS_MAX` splits started per check.
 
 pub mod divide;
+mod utilization;
 pub mod watch;
 
 use std::collections::BTreeMap;
@@ -34,7 +37,7 @@ use tinykv_keys::RoutingKey;
 use tinykv_machine::space;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
-use tinykv_proto::pdpb::LoadSplit;
+use tinykv_proto::pdpb::{CpuStats, LoadSplit};
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
@@ -42,6 +45,7 @@ use super::RegionsContext;
 use super::reporting::flows::FlowUpdate;
 use super::splitting::{SplitPoints, SplitReason};
 use divide::DivideError;
+use utilization::{Reading, Readings, Utilization};
 use watch::{Rate, Step, Thresholds, Watch};
 
 /// Interval at which the traffic of all regions is checked.
@@ -68,6 +72,9 @@ impl Requests {
         requests.iter().find(is_meant).map(|it| it.parts as usize)
     }
 }
+
+/// The store's latest use of its processors, for its heartbeats.
+pub(super) type PublishedCpuUse = Mutex<Option<CpuStats>>;
 
 /// Counters of load splits, and of the reasons why busy regions were not split.
 #[derive(Clone, Debug, Default)]
@@ -127,6 +134,8 @@ pub async fn run(context: RegionsContext, thresholds: Thresholds, figures: Metri
         thresholds,
         metrics: figures,
         watches: BTreeMap::new(),
+        readings: Readings::default(),
+        utilization: None,
     };
     while !looker.context.stop.is_requested() {
         looker.poll();
@@ -144,11 +153,15 @@ struct LoadSplitter {
     metrics: Metrics,
     /// Regions that are busy, or recently were.
     watches: BTreeMap<GroupId, Watch>,
+    readings: Readings,
+    /// `None` on a system that cannot measure it.
+    utilization: Option<Utilization>,
 }
 
 impl LoadSplitter {
     fn poll(&mut self) {
         let now = self.context.platform.now();
+        self.measure(now);
         let found = self
             .context
             .flows
@@ -165,6 +178,27 @@ impl LoadSplitter {
         }
     }
 
+    fn measure(&mut self, at: Duration) {
+        let platform = &self.context.platform;
+        self.utilization = platform.cpu_counters().map(|cpu| {
+            let shards = platform.shard_busy_times();
+            self.readings.add(Reading { at, cpu, shards })
+        });
+        *self.context.cpu_use.lock() = self.utilization.as_ref().map(|it| CpuStats {
+            used_millicores: it.cpu.used,
+            spare_millicores: it.cpu.spare,
+        });
+    }
+
+    /// Returns the thresholds from which the store splits a region without a request.
+    fn own_thresholds(&self, group: GroupId) -> Thresholds {
+        let shard = self.context.platform.shard_of(group);
+        match &self.utilization {
+            Some(it) if !it.can_relieve(shard) => self.thresholds.without_relief(),
+            _ => self.thresholds,
+        }
+    }
+
     /// Advances the watch on one region, and returns whether a split was started.
     fn step(&mut self, found: &FlowUpdate, now: Duration, may_split: bool) -> bool {
         let entry = &found.entry;
@@ -177,7 +211,7 @@ impl LoadSplitter {
         let parts = self.context.split_requests.parts(entry.group(), version);
         let thresholds = match parts {
             Some(_) => self.thresholds.on_request(),
-            None => self.thresholds,
+            None => self.own_thresholds(entry.group()),
         };
         let is_over = view.leads && thresholds.are_exceeded(rate);
         if !is_over && !self.watches.contains_key(&entry.group()) {

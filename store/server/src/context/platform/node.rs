@@ -21,6 +21,7 @@ use tinykv_node::readiness::Readiness;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::storage::reserve::DiskState;
 use tinykv_node::transport::Unreachable;
+use tinykv_process::cpu::CpuCounters;
 use tinykv_process::identity::Registrations;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::{
@@ -63,6 +64,10 @@ impl Runtime for NodePlatform {
 
     fn processors(&self) -> usize {
         std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
+    fn cpu_counters(&self) -> Option<CpuCounters> {
+        CpuCounters::read()
     }
 
     fn thread_clock(&self) -> fn() -> Duration {
@@ -193,6 +198,14 @@ impl LocalNode for NodePlatform {
 
     fn stats(&self) -> NodeStats {
         self.node.stats()
+    }
+
+    fn shard_busy_times(&self) -> Vec<Duration> {
+        self.node.shard_busy_times()
+    }
+
+    fn shard_of(&self, group: GroupId) -> usize {
+        self.node.shard_of(group)
     }
 
     fn network(&self) -> Option<pdpb::NetworkStats> {

@@ -16,7 +16,10 @@ const REQUEST_DIVISOR: u64 = 10;
 pub struct Thresholds {
     /// Requests per second.
     pub requests_per_s: u64,
-    /// Bytes read and written per second.
+    /// Whether `requests_per_s` applies only if a split would relieve a shard or a store.
+    pub needs_relief: bool,
+    /// Bytes read and written per second. It always applies: the limits of the network and the disk
+    /// are not known, and smaller batches cost little at such a rate.
     pub bytes_per_s: u64,
 }
 
@@ -43,7 +46,17 @@ impl Thresholds {
         Thresholds {
             requests_per_s: self.requests_per_s.div_ceil(REQUEST_DIVISOR),
             bytes_per_s: self.bytes_per_s.div_ceil(REQUEST_DIVISOR),
+            ..self
         }
+    }
+
+    /// Returns the thresholds for a region whose split would relieve no shard.
+    #[must_use]
+    pub fn without_relief(mut self) -> Thresholds {
+        if self.needs_relief {
+            self.requests_per_s = 0;
+        }
+        self
     }
 }
 
@@ -182,7 +195,7 @@ mod tests {
     fn a_request_lowers_a_threshold_but_does_not_enable_it() {
         let of = |requests_per_s| Thresholds {
             requests_per_s,
-            bytes_per_s: 0,
+            ..Thresholds::default()
         };
         assert_eq!(of(2_500).on_request(), of(250));
     }
@@ -197,6 +210,7 @@ mod tests {
             let thresholds = Thresholds {
                 requests_per_s,
                 bytes_per_s,
+                needs_relief: false,
             };
             thresholds.are_exceeded(rate)
         };

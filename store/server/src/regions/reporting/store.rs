@@ -86,6 +86,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             task_failure: task_failure(&context).unwrap_or_default(),
             space: Some(space_stats(platform)),
             timer_delay_us: Some(delays.median_us()),
+            cpu: *context.cpu_use.lock(),
             snapshot_bytes: platform.stats().snapshot_bytes,
             raised_fence: context.cluster.role.raised_fence(),
         };
