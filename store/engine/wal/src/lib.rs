@@ -74,6 +74,7 @@
 
 mod check;
 mod codec;
+mod encoding;
 mod error;
 mod frame;
 mod index;
@@ -100,6 +101,7 @@ pub mod fuzzing;
 #[cfg(test)]
 mod tests;
 
+pub use encoding::BatchEncoding;
 pub use error::{ReadError, WalError};
 pub use options::WalOptions;
 pub use position::Position;

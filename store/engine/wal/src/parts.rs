@@ -6,7 +6,7 @@ use crate::codec::{self, RECORD_HEADER_BYTES, entry_bytes_max, split_by_term};
 use crate::frame::FRAME_HEADER_BYTES;
 use crate::stored::{Spans, StoredRecord};
 use crate::tail::PADDING_BYTES_MAX;
-use crate::{Batch, Record, WalError};
+use crate::{Batch, BatchEncoding, Record, WalError};
 
 /// Encoded records, laid out as one frame.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct EncodedRecord {
 
 /// Target size of a record of entries, in bytes. Splitting at this size keeps reading one entry
 /// cheap.
-const RECORD_BYTES_TARGET: usize = 256 << 10;
+pub(crate) const RECORD_BYTES_TARGET: usize = 256 << 10;
 
 /// Maximum size of a record beyond what [`Batch::size`] counts, in bytes.
 const RECORD_OVERHEAD_MAX: usize = 64;
@@ -62,20 +62,36 @@ impl EncodedRecords {
         &self.frame[FRAME_HEADER_BYTES as usize..]
     }
 
-    /// Replaces the records with those of a batch, given the results of its check.
+    /// Replaces the records with those of a batch, given the results of its check and the bytes of
+    /// those that are already encoded.
     pub(crate) fn set_batch(
         &mut self,
         log_id: u64,
-        batch: &Batch,
+        (batch, encodings): (&Batch, &[BatchEncoding]),
         checked: impl Iterator<Item = Option<StoredRecord>>,
         payload_max: usize,
     ) -> Result<(), WalError> {
         self.reset(batch.size() + RECORD_OVERHEAD_MAX * batch.records.len());
+        let mut encoded = encodings.iter().flat_map(BatchEncoding::records);
         for (record, stored) in batch.records.iter().zip(checked) {
-            if let Record::Entries { group, entries } = record {
-                self.push_entries(log_id, *group, entries, false, payload_max);
-            } else if let Some(stored) = stored {
-                self.push(log_id, stored);
+            let bytes = encoded
+                .next()
+                .filter(|it| (1..=payload_max).contains(&it.len()));
+            match (record, stored, bytes) {
+                (&Record::Entries { group, ref entries }, _, Some(bytes)) => {
+                    let stored = StoredRecord::Entries {
+                        group,
+                        spans: split_by_term(entries),
+                        carried: false,
+                    };
+                    self.push_encoded(bytes, stored);
+                }
+                (Record::Entries { group, entries }, _, None) => {
+                    self.push_entries(log_id, *group, entries, false, payload_max);
+                }
+                (_, Some(stored), Some(bytes)) => self.push_encoded(bytes, stored),
+                (_, Some(stored), None) => self.push(log_id, stored),
+                (_, None, _) => {}
             }
         }
         self.check_sizes(payload_max)
@@ -113,6 +129,12 @@ impl EncodedRecords {
                 bytes_max: payload_max,
             }),
         }
+    }
+
+    fn push_encoded(&mut self, bytes: &[u8], stored: StoredRecord) {
+        self.frame.extend_from_slice(bytes);
+        let len = bytes.len();
+        self.list.push(EncodedRecord { len, stored });
     }
 
     /// Adds a record of any kind except entries.

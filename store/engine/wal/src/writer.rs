@@ -23,7 +23,9 @@ use crate::parts::EncodedRecords;
 use crate::segment::{self, Pool, Segment};
 use crate::stored::{GroupState, StoredRecord};
 use crate::tail::{KEPT_BYTES_MAX, Tail};
-use crate::{Batch, Position, Record, Recovered, WalError, WalOptions, WalReader, recover};
+use crate::{
+    Batch, BatchEncoding, Position, Record, Recovered, WalError, WalOptions, WalReader, recover,
+};
 use detached_sync::Syncs;
 
 pub use detached_sync::DetachedSync;
@@ -168,6 +170,28 @@ impl Wal {
     /// Panics if a record is inconsistent with the preceding records, such as entries that leave a
     /// gap or a record for an unknown group. This is a bug in the caller.
     pub fn append(&mut self, batch: &Batch) -> Result<Position, WalError> {
+        self.append_encoded(batch, &[])
+    }
+
+    /// Like [`Wal::append`], for a batch that joins several which [`WalReader::encode`] has encoded.
+    /// `encodings` are theirs, in the same order, or empty.
+    ///
+    /// # Errors
+    /// Same as [`Wal::append`].
+    ///
+    /// # Panics
+    /// Panics like [`Wal::append`], and if the encodings have another number of records.
+    pub fn append_encoded(
+        &mut self,
+        batch: &Batch,
+        encodings: &[BatchEncoding],
+    ) -> Result<Position, WalError> {
+        let count: usize = encodings.iter().map(BatchEncoding::count).sum();
+        let records = batch.records.len();
+        assert!(
+            encodings.is_empty() || records == count,
+            "{count} of {records} records are encoded"
+        );
         self.check_not_failed()?;
         let makes_room = |record: &Record| {
             matches!(
@@ -187,7 +211,7 @@ impl Wal {
         let checked = self.check.run(&mut self.index.lock(), batch);
         let encoded = self
             .parts
-            .set_batch(self.log_id, batch, checked, payload_max);
+            .set_batch(self.log_id, (batch, encodings), checked, payload_max);
         self.write_encoded(encoded, purpose)
     }
 

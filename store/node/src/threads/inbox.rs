@@ -31,6 +31,8 @@ pub(crate) enum Item<S: StateMachine> {
     Event(Event),
     /// A request that expects a reply.
     Request(Event, WaiterId, Reply<S::Reply>),
+    /// Messages that waited for a sync, which the log thread leaves to the shard.
+    Send(Vec<PeerMessage>),
     /// A read-only query about the shard's groups.
     Query(ShardQuery<S>),
     /// A connection for the shard's thread to read.
@@ -43,7 +45,7 @@ impl<S: StateMachine> Item<S> {
     fn event(&self) -> Option<&Event> {
         match self {
             Item::Event(event) | Item::Request(event, ..) => Some(event),
-            Item::Query(_) | Item::Connection(_) | Item::Handover(..) => None,
+            Item::Send(_) | Item::Query(_) | Item::Connection(_) | Item::Handover(..) => None,
         }
     }
 }
@@ -256,7 +258,7 @@ impl<S: StateMachine> Inbox<S> {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    fn push(&self, item: Item<S>) {
+    pub(crate) fn push(&self, item: Item<S>) {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
             return;

@@ -21,7 +21,7 @@ use super::jobs::Jobs;
 use super::shard_health::ShardHealth;
 use super::shards::Shards;
 use super::waiters::{Reply, Waiters, refuse};
-use super::wal_queue::WalQueue;
+use super::wal_queue::{MANY_SHARDS, WalQueue};
 use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
 use crate::pool::PoolWatchdog;
@@ -95,6 +95,7 @@ impl<S: StateMachine> ShardThread<S> {
             match item {
                 Item::Request(_, _, reply) => refuse(reply, Refusal::ShuttingDown),
                 Item::Handover(handover, replies) => self.take_over(*handover, replies),
+                Item::Send(messages) => self.transport.send(messages),
                 Item::Event(_) | Item::Query(_) | Item::Connection(_) => {}
             }
         }
@@ -121,6 +122,7 @@ impl<S: StateMachine> ShardThread<S> {
                         self.waiters.insert(waiter, reply);
                         events.push(event);
                     }
+                    Item::Send(messages) => self.transport.send(messages),
                     Item::Query(question) => question(&self.shard),
                     Item::Connection(incoming) => self.connections.add(*incoming),
                     Item::Handover(handover, replies) => {
@@ -299,7 +301,9 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::Observe(observed) => self.hooks.on_observed(&observed),
             Effect::Persist(write) => {
                 self.inbox().defer_proposals();
-                self.wal.push(self.number, write);
+                let encodes = self.shards.inboxes().len() >= MANY_SHARDS;
+                let encoding = encodes.then(|| self.engine.log_reader().encode(&write.batch));
+                self.wal.push(self.number, write, encoding);
             }
             Effect::RetainLog(group, after) => self.engine.spill().retain(group, after),
             Effect::FetchEntries(fetch) => self.jobs.fetch_entries(fetch),

@@ -146,6 +146,7 @@ impl<S: StateMachine> Shards<S> {
             Notice::Persisted(shard, token) => {
                 self.inboxes[shard].push_notice(Event::Persisted(token))
             }
+            Notice::Send(shard, messages) => self.inboxes[shard].push(Item::Send(messages)),
             Notice::Cut(cuts) => self.post(Event::LogCut(cuts)),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tinykv_replica::LogWrite;
+use tinykv_wal::BatchEncoding;
 
 use super::throttle::Throttle;
 use crate::transport::message_size;
@@ -15,14 +16,15 @@ pub(crate) struct WalWork {
     /// The number of the shard that waits for the token.
     pub(crate) shard: usize,
     pub(crate) write: LogWrite,
+    /// The records as the shard has encoded them, on a store with [`MANY_SHARDS`].
+    pub(crate) encoding: Option<BatchEncoding>,
+    /// The size in the queue's accounts.
+    bytes: usize,
 }
 
-impl WalWork {
-    fn bytes(&self) -> usize {
-        let messages = self.write.messages.iter();
-        self.write.batch.size() + messages.map(message_size).sum::<usize>()
-    }
-}
+/// The number of shards from which the log's one thread could limit them all. They then encode their records,
+/// and send their acknowledgements. With fewer, the log's thread has more time for that than they have.
+pub(crate) const MANY_SHARDS: usize = 3;
 
 /// The queue that shards push to and from which the log thread takes one sync's worth of work.
 /// Shards never block on it. Instead, the throttle admits no new work while the queue is over its
@@ -58,9 +60,16 @@ impl WalQueue {
         }
     }
 
-    pub(crate) fn push(&self, shard: usize, write: LogWrite) {
-        let work = WalWork { shard, write };
-        self.throttle.log_queue_grew(work.bytes());
+    pub(crate) fn push(&self, shard: usize, write: LogWrite, encoding: Option<BatchEncoding>) {
+        let messages: usize = write.messages.iter().map(message_size).sum();
+        let bytes = write.batch.size() + messages + encoding.as_ref().map_or(0, |it| it.size());
+        let work = WalWork {
+            shard,
+            write,
+            encoding,
+            bytes,
+        };
+        self.throttle.log_queue_grew(bytes);
         self.waiting.lock().works.push_back(work);
         self.wake.notify_one();
     }
@@ -75,7 +84,7 @@ impl WalQueue {
         let mut bytes = 0;
         let is_taken = |work: &&WalWork| {
             let is_first = bytes == 0;
-            bytes += work.bytes();
+            bytes += work.bytes;
             is_first || bytes <= self.batch_bytes_max
         };
         let count = waiting.works.iter().take_while(is_taken).count();
@@ -84,7 +93,7 @@ impl WalQueue {
             closed: waiting.closed,
         };
         drop(waiting);
-        let bytes = taken.works.iter().map(WalWork::bytes).sum();
+        let bytes = taken.works.iter().map(|it| it.bytes).sum();
         self.throttle.log_queue_shrank(bytes);
         taken
     }

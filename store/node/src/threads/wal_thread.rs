@@ -1,7 +1,7 @@
 //! The thread that owns the log's writer. It does one write and one sync for all shards.
 //!
-//! Messages that promise durability are sent from this thread right after their sync, and only then
-//! are the shards notified. A failed sync terminates the process (D4). A full log, disk or quota,
+//! Messages that promise durability are sent right after their sync, and only then are the shards
+//! notified. If the sync was for many shards, each sends its own. A failed sync terminates the process (D4). A full log, disk or quota,
 //! or a lack of descriptors, blocks all writes until it is resolved. That loses no data, because
 //! the blocked writes have not been acknowledged.
 
@@ -12,11 +12,11 @@ use std::time::Duration;
 use tinykv_engine::{Engine, EngineError, ErrorKind, Maintenance};
 use tinykv_env::Env;
 use tinykv_raft::{EntryId, GroupId};
-use tinykv_replica::{InstallRecord, PersistToken, SnapshotHandle};
-use tinykv_wal::{Batch, Record, Wal, WalError};
+use tinykv_replica::{InstallRecord, PeerMessage, PersistToken, SnapshotHandle};
+use tinykv_wal::{Batch, BatchEncoding, Record, Wal, WalError};
 
 use super::throttle::Throttle;
-use super::wal_queue::{WalQueue, WalWork};
+use super::wal_queue::{MANY_SHARDS, WalQueue, WalWork};
 use crate::metrics::NodeMetrics;
 use crate::pool::Pool;
 use crate::storage::fatal_errors::FatalErrors;
@@ -57,6 +57,8 @@ pub(crate) struct WalThread {
 pub(crate) enum Notice {
     /// All writes that the shard with this number pushed up to the token are durable.
     Persisted(usize, PersistToken),
+    /// The shard with this number must send these messages, whose records are durable.
+    Send(usize, Vec<PeerMessage>),
     /// These groups' logs were truncated to limit the size of the shared log.
     Cut(Vec<(GroupId, EntryId)>),
 }
@@ -124,10 +126,20 @@ impl WalThread {
                 .observe(merged.batch.size() as f64);
             self.discard(installed_snapshots(&merged.batch));
         }
-        self.transport.send(merged.messages.drain(..));
+
+        // Each shard has a lane to each store, and each lane needs a system call.
+        if merged.tokens.len() >= MANY_SHARDS {
+            for (shard, messages) in merged.messages.drain(..) {
+                (self.notify)(Notice::Send(shard, messages));
+            }
+        } else {
+            self.transport
+                .send(merged.messages.drain(..).flat_map(|it| it.1));
+        }
         while let Some((shard, token)) = merged.tokens.pop_first() {
             (self.notify)(Notice::Persisted(shard, token));
         }
+        merged.encodings.clear();
         merged.batch.records.clear();
         Ok(())
     }
@@ -136,7 +148,7 @@ impl WalThread {
     fn append(&mut self, merged: &mut MergedWrite) -> Result<(), Stopped> {
         let mut stuck = false;
         let outcome = loop {
-            let Err(error) = self.wal.append(&merged.batch) else {
+            let Err(error) = self.wal.append_encoded(&merged.batch, &merged.encodings) else {
                 break Ok(());
             };
             let may_wait = self.on_failure(&error, &mut stuck);
@@ -207,6 +219,8 @@ impl WalThread {
             cuts.extend(work.write.batch.take_cuts());
             merged.add(work);
         }
+        // The records no longer match their encodings.
+        merged.encodings.clear();
         if !cuts.is_empty() {
             match self.wal.append(&cuts) {
                 Ok(_) => {}
@@ -293,16 +307,22 @@ impl WalThread {
 #[derive(Default)]
 struct MergedWrite {
     batch: Batch,
-    messages: Vec<tinykv_replica::PeerMessage>,
+    /// The encodings of all parts of `batch`, or none.
+    encodings: Vec<BatchEncoding>,
+    /// The messages that wait for the batch, with the shards that made them.
+    messages: Vec<(usize, Vec<PeerMessage>)>,
     /// The newest token of each shard, which also covers all earlier ones.
     tokens: BTreeMap<usize, PersistToken>,
 }
 
 impl MergedWrite {
     fn add(&mut self, work: WalWork) {
-        let WalWork { shard, write } = work;
+        let (shard, write) = (work.shard, work.write);
         self.batch.extend(write.batch);
-        self.messages.extend(write.messages);
+        self.encodings.extend(work.encoding);
+        if !write.messages.is_empty() {
+            self.messages.push((shard, write.messages));
+        }
         let before = self.tokens.insert(shard, write.token);
         assert!(
             before.is_none_or(|before| before < write.token),

@@ -43,7 +43,7 @@ const WARM_UP_PUTS: u32 = 3_000;
 pub(super) enum Part {
     /// All work of the three stores, except flushes.
     All,
-    /// The work of one store's log thread.
+    /// The work of one store's log thread, if the shards encode their records.
     Log,
     /// The flush of one store's memtable.
     Flush,
@@ -242,10 +242,12 @@ impl Store {
 
     fn persist(&mut self, write: LogWrite, at: usize, network: &mut Network) {
         let batch = write.batch;
+        let log = self.engine.log_reader();
+        let encodings = Vec::from_iter(self.counts_log.then(|| log.encode(&batch)));
         let log_thread = || {
-            self.wal.append(&batch).expect("appended");
-            self.wal.sync().expect("synced");
-            drop(batch);
+            let appended = self.wal.append_encoded(&batch, &encodings);
+            appended.and_then(|_| self.wal.sync()).expect("durable");
+            drop((batch, encodings));
         };
         if self.counts_log {
             counted(log_thread);

@@ -11,6 +11,7 @@ pub const BUILT_FROM: Option<&str> = None;
 
 mod crash;
 mod damage;
+mod encoding;
 mod errors;
 mod limits;
 mod model;
