@@ -113,7 +113,13 @@ impl Engine {
             AppliedChange::Forget => None,
         };
         let advanced = batch.applied_changes().iter().filter_map(advance);
-        if let Some((group, index)) = self.shared.log.first_not_durable(advanced) {
+        // All writers would queue behind the log's thread, so a release build skips a contended check.
+        let not_durable = if cfg!(debug_assertions) {
+            self.shared.log.first_not_durable(advanced)
+        } else {
+            self.shared.log.try_first_not_durable(advanced)
+        };
+        if let Some((group, index)) = not_durable {
             self.panic_not_durable(OriginId(group.0), index.0, "applied");
         }
         Ok(self.shared.lsm.write(batch)?)

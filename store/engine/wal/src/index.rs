@@ -132,6 +132,17 @@ impl Index {
         }
     }
 
+    /// See [`crate::WalReader::first_not_durable`].
+    pub(crate) fn first_not_durable(
+        &self,
+        mut indexes: impl Iterator<Item = (GroupId, LogIndex)>,
+    ) -> Option<(GroupId, LogIndex)> {
+        indexes.find(|(group, wanted)| {
+            let log = self.groups.get(*group);
+            log.is_some_and(|log| *wanted > log.durable_index(self.durable))
+        })
+    }
+
     /// Returns the total size of the records that hold live entries, in bytes.
     pub(crate) fn entry_bytes(&self) -> u64 {
         self.groups.iter().map(|(_, log)| log.runs.bytes()).sum()

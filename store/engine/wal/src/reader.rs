@@ -104,13 +104,17 @@ impl WalReader {
     /// locked once, while `indexes` is iterated.
     pub fn first_not_durable(
         &self,
-        mut indexes: impl Iterator<Item = (GroupId, LogIndex)>,
+        indexes: impl Iterator<Item = (GroupId, LogIndex)>,
     ) -> Option<(GroupId, LogIndex)> {
-        let index = self.index.lock();
-        indexes.find(|(group, wanted)| {
-            let log = index.groups.get(*group);
-            log.is_some_and(|log| *wanted > log.durable_index(index.durable))
-        })
+        self.index.lock().first_not_durable(indexes)
+    }
+
+    /// Like [`WalReader::first_not_durable`], but finds nothing while another thread has locked the log.
+    pub fn try_first_not_durable(
+        &self,
+        indexes: impl Iterator<Item = (GroupId, LogIndex)>,
+    ) -> Option<(GroupId, LogIndex)> {
+        self.index.try_lock()?.first_not_durable(indexes)
     }
 
     /// Returns the term of an index between the truncation point and the last entry, inclusive.

@@ -80,6 +80,12 @@ impl<S: StateMachine> Replica<S> {
         // Add the applied index to the batch that holds the entries' writes. A crash then keeps both or
         // neither, so the replay neither skips an entry nor repeats one.
         if self.applied != before {
+            assert!(
+                self.applied.index <= self.raft.durable() || planted(Mutant::OwnEntryBeforeFsync),
+                "group {}: entry {} is applied before it is durable",
+                self.group,
+                self.applied
+            );
             self.write_applied(run);
             self.raft.on_applied(self.applied.index);
         }
