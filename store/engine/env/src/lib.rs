@@ -45,6 +45,7 @@
 //! rerun the trace for every `n` up to that count. Faults persist across crashes until they are
 //! cleared.
 
+mod counter;
 mod directory;
 mod failure;
 mod interfaces;
@@ -58,6 +59,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use counter::StripedCounter;
 pub use directory::create_dir_durably;
 pub use failure::{
     Call, ErrorClass, classify, errno, failed_call, is_shortage, is_unreadable, is_unsupported,

@@ -13,10 +13,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+use tinykv_env::StripedCounter;
 use tinykv_sync::Mutex;
 
 use crate::table::{Block, Filter, OpenFiles};
@@ -50,8 +51,8 @@ pub(crate) struct BlockCache {
     metadata: Entries,
     /// A leaf lock.
     budget: Mutex<Budget>,
-    hits: AtomicU64,
-    misses: AtomicU64,
+    hits: StripedCounter,
+    misses: StripedCounter,
     pub(crate) filters: FilterCounters,
     /// The open files from which cache misses are read.
     pub(crate) files: OpenFiles,
@@ -75,35 +76,35 @@ struct Budget {
 /// Counters of filter effectiveness, across all tables.
 #[derive(Debug, Default)]
 pub(crate) struct FilterCounters {
-    checks: AtomicU64,
-    skips: AtomicU64,
-    misses: AtomicU64,
+    checks: StripedCounter,
+    skips: StripedCounter,
+    misses: StripedCounter,
 }
 
 impl FilterCounters {
     /// Counts a filter check. `passes` is true if the filter did not rule out the key.
     pub(crate) fn record_check(&self, passes: bool) {
-        self.checks.fetch_add(1, Ordering::Relaxed);
+        self.checks.increment();
         if !passes {
-            self.skips.fetch_add(1, Ordering::Relaxed);
+            self.skips.increment();
         }
     }
 
     /// Counts a false positive.
     pub(crate) fn record_false_positive(&self) {
-        self.misses.fetch_add(1, Ordering::Relaxed);
+        self.misses.increment();
     }
 
     pub(crate) fn checks(&self) -> u64 {
-        self.checks.load(Ordering::Relaxed)
+        self.checks.get()
     }
 
     pub(crate) fn skips(&self) -> u64 {
-        self.skips.load(Ordering::Relaxed)
+        self.skips.get()
     }
 
     pub(crate) fn misses(&self) -> u64 {
-        self.misses.load(Ordering::Relaxed)
+        self.misses.get()
     }
 }
 
@@ -139,8 +140,8 @@ impl BlockCache {
                 bytes_max,
                 ..Budget::default()
             }),
-            hits: AtomicU64::new(0),
-            misses: AtomicU64::new(0),
+            hits: StripedCounter::default(),
+            misses: StripedCounter::default(),
             filters: FilterCounters::default(),
             files: OpenFiles::new(FILES_MAX),
             suspects: Mutex::default(),
@@ -174,7 +175,7 @@ impl BlockCache {
         } else {
             &self.misses
         };
-        counter.fetch_add(1, Ordering::Relaxed);
+        counter.increment();
         found
     }
 
@@ -236,11 +237,11 @@ impl BlockCache {
     }
 
     pub(crate) fn hits(&self) -> u64 {
-        self.hits.load(Ordering::Relaxed)
+        self.hits.get()
     }
 
     pub(crate) fn misses(&self) -> u64 {
-        self.misses.load(Ordering::Relaxed)
+        self.misses.get()
     }
 }
 

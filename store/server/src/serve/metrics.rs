@@ -1,5 +1,7 @@
 //! Metrics for the number and outcomes of calls.
 
+use std::sync::{Arc, OnceLock};
+
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -9,6 +11,8 @@ use prometheus_client::registry::Registry;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
     calls: Family<Labels, Counter>,
+    /// The counters of `calls` that exist, by kind and outcome. A lookup there takes a lock that all calls share.
+    known: Arc<[[OnceLock<Counter>; 3]; 2]>,
     /// Reads that a follower has served.
     pub(super) follower_reads: Counter,
     /// Waits for a leader's answer that ended without a readable follower.
@@ -60,6 +64,9 @@ impl Metrics {
     }
 
     pub(crate) fn count(&self, call: Kind, outcome: CallOutcome) {
-        self.calls.get_or_create(&Labels { call, outcome }).inc();
+        let create = || self.calls.get_or_create(&Labels { call, outcome }).clone();
+        self.known[call as usize][outcome as usize]
+            .get_or_init(create)
+            .inc();
     }
 }
