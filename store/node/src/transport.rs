@@ -48,6 +48,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use tinykv_env::Env;
+use tinykv_process::descriptors;
 use tinykv_process::identity::{Identity, Registrations, StartHistory};
 use tinykv_process::spawn::Tasks;
 use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
@@ -87,8 +88,10 @@ pub const WIRE_VERSION: u32 = 1;
 /// append at least one entry, and an entry up to the largest value plus overhead.
 const GRPC_BYTES_MAX: usize = 64 << 20;
 
-/// Maximum number of lanes to one process, which bounds the connections of large clusters.
-const LANES_MAX: usize = 8;
+/// Limits on the lanes to one process, each with the number of processes whose lanes must then fit the
+/// descriptors for peers. Up to the highest such limit each shard has its own lane, so that a message is
+/// read by the thread that handles it.
+const LANE_LIMITS: [(usize, usize); 2] = [(8, 12), (64, 100)];
 
 /// The number of the control lane, which never carries entries.
 const CONTROL_LANE: u8 = u8::MAX;
@@ -226,6 +229,12 @@ impl Shared {
     }
 }
 
+/// Returns the number of lanes to each store, for a process that accepts `peers` connections from others.
+fn lane_count(shards: usize, peers: usize) -> usize {
+    let limits = LANE_LIMITS.map(|(lanes, processes)| lanes.min(peers / processes));
+    shards.min(limits.into_iter().fold(1, usize::max))
+}
+
 impl Transport {
     pub(crate) fn new(
         (identity, starts): (Identity, StartHistory),
@@ -248,7 +257,7 @@ impl Transport {
                 roster: StoreRegistry::default(),
                 tasks,
                 stop: CancellationToken::new(),
-                lanes: shards.min(LANES_MAX),
+                lanes: lane_count(shards, descriptors::shares().peers),
                 queue_bytes_max,
                 queues: Mutex::default(),
                 metrics,

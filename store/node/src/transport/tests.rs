@@ -397,3 +397,13 @@ async fn watched_stores_are_lost_on_exit_and_fresh_after_a_restart() {
     one.end().await;
     two.end().await;
 }
+
+#[test]
+fn each_shard_has_a_lane_while_the_descriptors_suffice() {
+    let lanes = |peers| [1, 16, 256].map(|shards| super::lane_count(shards, peers));
+    assert_eq!(lanes(7), [1, 1, 1]);
+    assert_eq!(lanes(50), [1, 4, 4]);
+    assert_eq!(lanes(115), [1, 8, 8]);
+    assert_eq!(lanes(2_000), [1, 16, 20]);
+    assert_eq!(lanes(100_000), [1, 16, 64]);
+}
