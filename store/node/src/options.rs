@@ -87,8 +87,21 @@ impl NodeOptions {
     }
 }
 
-/// Applies the cache and memtable shares of the memory budget to the engine's options.
+/// Returns the number of compactions that `threads` for maintenance may run at once, within a `budget` of
+/// memory in bytes. One thread is for flushes. Below the engine's default, the threads are the limit.
+fn compactions_max(threads: usize, budget: u64) -> usize {
+    /// A compaction has buffers for each input and for its output, which no share accounts for.
+    const BUDGET_PER_COMPACTION: u64 = 256 << 20;
+    let affordable = usize::try_from(budget / BUDGET_PER_COMPACTION).unwrap_or(usize::MAX);
+    let default = EngineOptions::default().lsm.compactions_max;
+    (threads - 1).min(affordable).max(default)
+}
+
+/// Applies the memory budget and the number of processors to the engine's options.
 pub fn limit_engine(shares: &Shares, options: &mut EngineOptions) {
+    let compactions = compactions_max(NodeOptions::default().maintenance_threads, shares.budget);
+    options.lsm.compactions_max = compactions;
+    options.lsm.compaction_parts_max = compactions;
     options.lsm.cache_bytes_max = shares.cache;
     options.lsm.memtable_bytes_max = shares.memtable;
     // Level 0 then rewrites at most twice its own size.
@@ -109,6 +122,13 @@ pub fn limit_node(shares: &Shares, options: NodeOptions) -> NodeOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compactions_follow_the_threads_and_the_memory() {
+        assert_eq!(compactions_max(2, 64 << 30), 4);
+        assert_eq!(compactions_max(16, 64 << 30), 15);
+        assert_eq!(compactions_max(16, 2 << 30), 8);
+    }
 
     #[test]
     fn every_memory_budget_yields_valid_options() {
