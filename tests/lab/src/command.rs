@@ -36,7 +36,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::{sizes, soak};
+use crate::{sizes, soak, stalls};
 
 /// TinyKV's benchmarks and long runs.
 ///
@@ -80,6 +80,7 @@ pub(crate) enum Command {
     CompareEngine(compare_engine::Args),
     Sizes(sizes::Args),
     Soak(soak::Args),
+    Stalls(stalls::Args),
 }
 
 impl Command {
@@ -119,6 +120,7 @@ impl Command {
             Command::CompareEngine(args) => compare_engine::main(args),
             Command::Sizes(args) => sizes::main(args),
             Command::Soak(args) => soak::main(args),
+            Command::Stalls(args) => stalls::main(args),
         }
     }
 }

@@ -19,6 +19,7 @@ mod program;
 mod scheduler;
 mod sizes;
 mod soak;
+mod stalls;
 mod watch;
 
 use std::process::ExitCode;
