@@ -200,7 +200,8 @@ pub enum PeerBody {
     /// it knows of its removal.
     Gone,
     /// Asks whether the sender is still a member. Sent by peers that have no leader and cannot
-    /// campaign. A leader replies with [`PeerBody::Gone`] or not at all.
+    /// campaign. A leader replies with [`PeerBody::Gone`] or not at all. The child of a split that
+    /// campaigns first learns from it that the sender exists, and asks for its vote again.
     Probe,
     /// A follower's report to its leader that this removed peer contacted it. The leader answers
     /// that peer directly, as if it had been contacted itself. The report is never forwarded again.

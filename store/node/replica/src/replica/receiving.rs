@@ -76,6 +76,10 @@ impl<S: StateMachine> Replica<S> {
                 self.on_merge_message(word, run);
                 return Ok(());
             }
+            PeerBody::Probe => {
+                self.retry_early_campaign(run);
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         if raft.from != message.from.id || raft.to != self.peer.id {

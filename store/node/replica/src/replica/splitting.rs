@@ -16,11 +16,11 @@ use super::life::LifecycleState;
 use super::lifecycle::initial_raft_state;
 use crate::command::AdminCommand;
 use crate::effects::RegionChange;
-use crate::event::BirthParams;
+use crate::event::{BirthParams, PeerBody};
 use crate::machine::{ReadError, Reshape, StateMachine};
 use crate::outcome::{Answer, BusyReason, Refusal};
 use crate::record::SplitPoint;
-use crate::region::{FIRST_ENTRY, Region, RegionEpoch, RegionState};
+use crate::region::{FIRST_ENTRY, Region, RegionEpoch, RegionState, StoreId};
 use crate::run::{Run, busy};
 use crate::split::{SplitIds, split_into_parts};
 
@@ -283,8 +283,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Activates the child in the run in which its parent applies the split. The child's first
     /// state goes into the same batch. It applies nothing in this run, because the batch is not
-    /// visible yet.
-    pub(crate) fn activate_child(&mut self, beside_leader: bool, run: &mut Run<'_, S::Reply>) {
+    /// visible yet. `leader` is the store of the parent's leader.
+    pub(crate) fn activate_child(&mut self, leader: Option<StoreId>, run: &mut Run<'_, S::Reply>) {
         self.transition_to(LifecycleState::Initializing);
         self.is_state_dirty = true;
         run.effects.apply.put(
@@ -301,8 +301,15 @@ impl<S: StateMachine> Replica<S> {
             state: self.state.clone().expect("a child has a state"),
         });
         self.announce_leader(run);
-        self.campaigns_first = beside_leader;
+
+        // The child beside the parent's leader campaigns at once. The others are usually created later and
+        // miss its request, so they tell it when they exist. Writes would otherwise wait for its next tick.
+        self.campaigns_first = leader == Some(self.peer.store);
         self.retry_early_campaign(run);
+        if let Some(first) = self.other_peers().find(|it| Some(it.store) == leader) {
+            let probe = self.envelope(first, PeerBody::Probe);
+            run.effects.messages.push(probe);
+        }
     }
 
     /// Lets the child apply entries, once the batch that activated it is written.

@@ -57,7 +57,7 @@ use crate::event::BirthParams;
 use crate::machine::StateMachine;
 use crate::outcome::{Outcome, Refusal};
 use crate::record::SplitPoint;
-use crate::region::{Region, RegionState};
+use crate::region::{Region, RegionState, StoreId};
 use crate::replica::{LifecycleState, Origin, Replica};
 use crate::run::Run;
 use crate::tombstone::Stage;
@@ -80,7 +80,9 @@ impl<S: StateMachine> Shard<S> {
         // Raise the floor before creating any child. The children get their data only when the parent
         // applies this entry, which a snapshot or a removal would skip.
         parent.raise_split_floor(point.index);
-        let beside_leader = parent.is_leader();
+        let here = self.config.store;
+        let elsewhere = parent.leader().map(|it| it.store).filter(|it| *it != here);
+        let leader = parent.is_leader().then_some(here).or(elsewhere);
 
         // Log the birth records. The loop visits every child, so that one sync covers them all. Nothing
         // may reveal a child before its record is durable, so a later run continues from here.
@@ -96,7 +98,7 @@ impl<S: StateMachine> Shard<S> {
         // before the split, and they must be announced before it shrinks, so that no key lacks a
         // region.
         for state in &children {
-            self.initialize_child(point, state, beside_leader, run);
+            self.initialize_child(point, state, leader, run);
         }
 
         // Unblock the parent. The caller resumes its apply in this run, so one batch holds the states
@@ -139,13 +141,13 @@ impl<S: StateMachine> Shard<S> {
         &mut self,
         point: SplitPoint,
         state: &Arc<RegionState>,
-        beside_leader: bool,
+        leader: Option<StoreId>,
         run: &mut Run<'_, S::Reply>,
     ) {
         let group = state.region.id;
         match self.replicas.get_mut(group) {
             Some(child) if child.lifecycle().awaits_split() && child.parent() == Some(point) => {
-                child.activate_child(beside_leader, run);
+                child.activate_child(leader, run);
                 let parent = self.parent_at(point).expect("it is applying the split");
                 for (key, value) in parent.first_pairs_of(&state.region) {
                     run.effects.apply.put(key, value);

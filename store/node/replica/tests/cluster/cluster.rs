@@ -22,6 +22,7 @@ mod retention;
 mod scripts;
 mod settling;
 mod sleep;
+mod splitting;
 
 use crate::history::{Ending, History};
 use crate::random::Random;

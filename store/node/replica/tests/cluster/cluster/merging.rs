@@ -108,7 +108,7 @@ impl Cluster {
         });
     }
 
-    fn split_at(&mut self, group: GroupId, key: &str) -> GroupId {
+    pub(super) fn split_at(&mut self, group: GroupId, key: &str) -> GroupId {
         let region = self.region_of(group);
         self.next_group += 1;
         let child = GroupId(self.next_group);
