@@ -204,20 +204,19 @@ impl Run<'_> {
             ("get, 1,000 a second", &one, PACED_GETS),
             ("get, 1,000 a second, 1,000 regions", &many, PACED_GETS),
         ];
-        // Settled regions send their heartbeats seconds apart, and none right after the keys are
+        // Settled regions send their heartbeats ten seconds apart, and none right after the keys are
         // written. A short measurement would miss them.
         let settings = Settings {
-            warm_up_seconds: self.settings.warm_up_seconds.max(4),
-            seconds: self.settings.seconds.max(6),
+            warm_up_seconds: self.settings.warm_up_seconds.max(10),
+            seconds: self.settings.seconds.max(10),
             ..self.settings.clone()
         };
-        let above = self
-            .compare(&settings, loads, |[one, many]| {
-                many.activity.cores() - one.activity.cores()
-            })
-            .await?;
+        let above = |[one, many]: &[Cost; 2]| many.activity.cores() - one.activity.cores();
+        let costs = self.compare(&settings, loads, above).await?;
         let name = "1,000 awake regions: cores above one region";
-        self.report.record_limit(name, Some(above), 0.08);
+        self.report.record_limit(name, Some(above(&costs)), 0.08);
+        let name = "1,000 awake regions: Raft messages a get";
+        self.report.record_limit(name, costs[1].messages, 0.6);
         Ok(())
     }
 
@@ -274,9 +273,26 @@ impl Run<'_> {
             ("put, 3 stores, 60 regions", &three, "put --callers 63"),
             ("put, 9 stores, 180 regions", &nine, "put --callers 189"),
         ];
-        let ratio = self.compare(self.settings, loads, cpu_ratio).await?;
+        let costs = self.compare(self.settings, loads, cpu_ratio).await?;
+        // Nine stores on few cores make the time noisy. Work that grows with the stores shows in the counts.
         let name = "CPU time of a put, 9 stores / 3";
-        self.report.record_limit(name, Some(ratio), 1.2);
+        self.report.record_target(name, cpu_ratio(&costs), 1.2);
+        let [three, nine] = costs;
+        for (name, three, nine) in [
+            (
+                "messages of a put, 9 stores / 3",
+                three.messages,
+                nine.messages,
+            ),
+            (
+                "allocations of a put, 9 stores / 3",
+                three.allocations,
+                nine.allocations,
+            ),
+        ] {
+            let ratio = nine.zip(three).map(|(nine, three)| nine / three);
+            self.report.record_limit(name, ratio, 1.2);
+        }
         Ok(())
     }
 
@@ -292,7 +308,7 @@ impl Run<'_> {
         settings: &Settings,
         loads: [(&str, &Cluster, &str); 2],
         figure: fn(&[Cost; 2]) -> f64,
-    ) -> Outcome<f64> {
+    ) -> Outcome<[Cost; 2]> {
         let measure = async |at: usize| {
             let (name, cluster, workload) = loads[at];
             // This also wakes the regions that hibernated during the other load.
@@ -302,7 +318,6 @@ impl Run<'_> {
         };
         self.alternate(loads.map(|(name, ..)| name), measure, figure)
             .await
-            .map(|it| figure(&it))
     }
 
     /// Measures the loads 0 and 1 in turn. Prints the costs of the pair with the median `figure`, and

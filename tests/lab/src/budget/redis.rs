@@ -24,40 +24,55 @@ const FILL_DEPTH: usize = 1_000;
 pub(super) const LEADER: usize = 0;
 pub(super) const FOLLOWER: usize = 1;
 
-/// The limits for the CPU time of a second load, as a multiple of the first. Reads come before the writes,
+/// The bounds for the CPU time of a second load, as a multiple of the first. Reads come before the writes,
 /// whose old versions would slow them.
-const RATIOS: [(&str, [RedisLoad; 2], f64); 6] = [
+const RATIOS: [(&str, [RedisLoad; 2], f64, Limit); 6] = [
     (
         "CPU time at the leader, HGET / GET",
         [Get.at(LEADER, 1), HashGet.at(LEADER, 1)],
         1.4,
+        Limit::Time,
     ),
     (
         "CPU time at a follower, HGET / GET",
         [Get.at(FOLLOWER, 1), HashGet.at(FOLLOWER, 1)],
         1.4,
+        Limit::Allocations("HGET at a follower: allocations", 31.0),
     ),
     (
         "pipelined GET, follower / leader",
         [Get.at(LEADER, 16), Get.at(FOLLOWER, 16)],
         2.0,
+        Limit::Time,
     ),
     (
         "pipelined HGET, follower / leader",
         [HashGet.at(LEADER, 16), HashGet.at(FOLLOWER, 16)],
         2.0,
+        Limit::Time,
     ),
     (
         "CPU time at the leader, HSET / SET",
         [Set.at(LEADER, 1), HashSet.at(LEADER, 1)],
         1.5,
+        Limit::Allocations("HSET at the leader: allocations", 100.0),
     ),
     (
         "CPU time at a follower, HSET / SET",
         [Set.at(FOLLOWER, 1), HashSet.at(FOLLOWER, 1)],
         1.5,
+        Limit::Allocations("HSET at a follower: allocations", 115.0),
     ),
 ];
+
+/// The figure that fails a comparison.
+enum Limit {
+    /// The ratio of the times.
+    Time,
+    /// The allocations of the second load, with the name of that limit. The ratio is within its noise of
+    /// the bound, and is only reported.
+    Allocations(&'static str, f64),
+}
 
 /// A command on a string, or on a hash with one field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +97,7 @@ impl Run<'_> {
         let (cluster, settings) = (self.cluster(3, 1).await?, self.settings);
         load::fill(&cluster).await?;
         fill_hashes(&cluster).await?;
-        for (name, loads, limit) in RATIOS {
+        for (name, loads, bound, limit) in RATIOS {
             let names = loads.map(RedisLoad::name);
             let measure = async |at: usize| {
                 cost_of(
@@ -96,8 +111,14 @@ impl Run<'_> {
             let costs = self
                 .alternate([&names[0], &names[1]], measure, super::cpu_ratio)
                 .await?;
-            self.report
-                .record_limit(name, Some(super::cpu_ratio(&costs)), limit);
+            let ratio = super::cpu_ratio(&costs);
+            match limit {
+                Limit::Time => self.report.record_limit(name, Some(ratio), bound),
+                Limit::Allocations(count, most) => {
+                    self.report.record_target(name, ratio, bound);
+                    self.report.record_limit(count, costs[1].allocations, most);
+                }
+            }
         }
         Ok(())
     }
