@@ -15,7 +15,7 @@ mod wrong_protocol;
 
 use std::fmt;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
@@ -44,6 +44,8 @@ use slots::{Kind, Purpose, Slots};
 pub struct Connections {
     slots: Arc<Mutex<Slots>>,
     refused: Counter,
+    /// Logs the first connection of a peer that found no slot.
+    shortage_warning: Arc<Once>,
 }
 
 impl Connections {
@@ -52,6 +54,7 @@ impl Connections {
         Connections {
             slots: Arc::new(Mutex::new(Slots::new(shares.peers, shares.clients))),
             refused: Counter::default(),
+            shortage_warning: Arc::new(Once::new()),
         }
     }
 
@@ -141,6 +144,15 @@ impl Slot {
         let mut places = self.connections.slots.lock();
         let (next, is_served) = places.reclassify(self.id, *kind, purpose);
         *kind = next;
+        drop(places);
+        if purpose == Purpose::Peer && next == Kind::Silent {
+            self.connections.shortage_warning.call_once(|| {
+                tracing::warn!(
+                    "too few file descriptors for the connections of the cluster's other processes: \
+                     raise `ulimit -n`"
+                );
+            });
+        }
         is_served
     }
 
