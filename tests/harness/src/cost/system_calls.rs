@@ -26,7 +26,7 @@ struct Attributes {
     options: [u64; 6],
 }
 
-/// A counter on each thread that the processes had at the start.
+/// A counter on each wanted thread that the processes had at the start.
 ///
 /// Counting makes system calls and context switches slower, so measure time in another interval.
 #[derive(Debug)]
@@ -38,17 +38,21 @@ pub struct SystemCalls {
 }
 
 impl SystemCalls {
-    /// Starts to count.
+    /// Starts to count, on the threads whose name satisfies `is_wanted`.
     ///
     /// # Errors
     /// tracefs is not mounted, the caller may not use tracepoints, or a process is not running.
-    pub fn start(processes: &[u32]) -> io::Result<SystemCalls> {
+    pub fn start(processes: &[u32], is_wanted: fn(&str) -> bool) -> io::Result<SystemCalls> {
         let number = fs::read_to_string(TRACEPOINT)
             .map_err(|error| io::Error::other(format!("{TRACEPOINT}: {error}")))?;
         let tracepoint = number.trim().parse().map_err(io::Error::other)?;
         let mut counters = Vec::new();
         for &process in processes {
             for thread in thread_ids(process)? {
+                let name = fs::read_to_string(format!("/proc/{process}/task/{thread}/comm"));
+                if name.is_ok_and(|name| !is_wanted(name.trim_end())) {
+                    continue;
+                }
                 match open(tracepoint, thread) {
                     Ok(counter) => counters.push(counter),
                     // The thread has exited since it was listed.

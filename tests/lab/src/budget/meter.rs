@@ -92,25 +92,19 @@ pub(super) async fn measure(
     })
 }
 
-/// Returns the system calls per call, or the reason why they cannot be counted. It is the median of
-/// three seconds, because a store fills a new log segment with thousands of small writes now and then.
+/// Returns the system calls per call, or the reason why they cannot be counted. The pool's threads are left
+/// out: while a new log grows, they fill each segment with thousands of small writes.
 async fn system_calls(
     load: &mut Load,
     processes: &[u32],
-    mut start: Instant,
+    start: Instant,
 ) -> Outcome<Result<f64, String>> {
-    let mut counts = [0.0; 3];
-    for count in &mut counts {
-        let counter = match SystemCalls::start(processes) {
-            Ok(counter) => counter,
-            Err(error) => return Ok(Err(error.to_string())),
-        };
-        let calls_per_second = rate(load, start, 1).await?;
-        start = Instant::now();
-        *count = counter.finish()? / calls_per_second;
-    }
-    counts.sort_by(f64::total_cmp);
-    Ok(Ok(counts[1]))
+    let counter = match SystemCalls::start(processes, |thread| !thread.starts_with("pool-")) {
+        Ok(counter) => counter,
+        Err(error) => return Ok(Err(error.to_string())),
+    };
+    let calls_per_second = rate(load, start, 2).await?;
+    Ok(Ok(counter.finish()? / calls_per_second))
 }
 
 /// Follows the load for `seconds`, and returns its calls per second. `start` is the end of its
