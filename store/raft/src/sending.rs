@@ -56,10 +56,10 @@ impl Raft {
 
     /// Returns whether the commit index needs a message of its own to this peer.
     fn is_commit_news(&self, progress: &Progress) -> bool {
-        let told = self.log.commit().min(progress.next.previous());
+        let commit = self.log.commit().min(progress.next.previous());
         let can_wait = matches!(&self.role_state, RoleState::Leader(lead)
-            if lead.deferred_commits.contains(&progress.commit_sent.next()) && told < lead.deferred_commits.end);
-        progress.state == PeerState::Replicate && told > progress.commit_sent && !can_wait
+            if lead.deferred_commits.contains(&progress.commit_sent.next()) && commit < lead.deferred_commits.end);
+        progress.state == PeerState::Replicate && commit > progress.commit_sent && !can_wait
     }
 
     /// Returns whether [`Raft::replicate`] may have anything for this peer.

@@ -303,7 +303,7 @@ impl<S: StateMachine> Replica<S> {
         self.announce_leader(run);
 
         // The child beside the parent's leader campaigns at once. The others are usually created later and
-        // miss its request, so they tell it when they exist. Writes would otherwise wait for its next tick.
+        // miss its request, so each notifies it once created. Writes would otherwise wait for its next tick.
         self.campaigns_first = leader == Some(self.peer.store);
         self.retry_early_campaign(run);
         if let Some(first) = self.other_peers().find(|it| Some(it.store) == leader) {
