@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::failure::Failure;
 use crate::identity::create_durably;
-use crate::security::{SecurityArgs, Session, saved_policy};
+use crate::security::{ChangeKind, SecurityArgs, Session, saved_policy};
 use child::Flags;
 
 /// Maximum number of clones per process.
@@ -71,13 +71,17 @@ impl clones_server::Clones for Clones {
         let mut children = self.children.lock().await;
         children.retain(|_, child| matches!(child.try_wait(), Ok(None)));
         if request.action() != CloneAction::List {
-            let action = format!("clone {:?} {}", request.action(), request.name);
+            let verb = request.action().as_str_name().to_lowercase();
+            let action = format!("{verb} clone {}", request.name);
+            let entry = session.map(|it| it.begin_change(ChangeKind::Administrative, action));
             let error = self
                 .change(request, &mut children)
                 .await
                 .err()
                 .map(|it| it.to_string());
-            session.inspect(|session| session.record_change(&action, error.as_deref()));
+            if let Some(entry) = entry {
+                entry.end(error.as_deref());
+            }
             error.map_or(Ok(()), |error| Err(Status::failed_precondition(error)))?;
         }
         let mut processes = self

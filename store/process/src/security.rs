@@ -2,7 +2,8 @@
 //!
 //! A [`Guard`] performs the handshakes and holds this process's copy of the policy. Each connection
 //! gets a [`Session`], which stores a name but no permissions. Permissions are looked up for each
-//! request, so a revocation also affects open connections. `rules` lists the access that each RPC
+//! request, so a revocation also affects open connections. The ports close a connection whose
+//! identity is no longer valid (P7). `rules` lists the access that each RPC
 //! and page requires. Access to keys is checked by the services.
 //!
 //! | | without an identity | user | process of the cluster |
@@ -29,6 +30,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tinykv_access::{Policy, SecretHash};
 use tinykv_tls::{Credentials, Tls};
+use tokio::sync::watch;
 
 use crate::failure::Failure;
 use crate::identity::MetadataFiles;
@@ -38,12 +40,12 @@ use logins::Logins;
 use saved_policy::SavedPolicy;
 
 pub use args::{SecurityArgs, TlsMode};
-pub use audit::Refusal;
+pub use audit::{AuditEntry, ChangeKind, Refusal};
 pub use denial::Denial;
 pub use handshake::AcceptedConnection;
 pub use redis_port::RedisPortArgs;
 pub use saved_policy::save_policy;
-pub use session::Session;
+pub use session::{Session, display_key};
 
 /// A connection that must authenticate is closed if it has not done so within this time.
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +66,8 @@ pub struct Guard {
     exposed: Option<SocketAddr>,
     /// The active policy. Its revision never decreases.
     policy: ArcSwap<Policy>,
+    /// Signals each change of `policy`.
+    policy_changes: watch::Sender<()>,
     saved: Option<SavedPolicy>,
     /// The password of the Redis port. Only a process without certificates has one.
     redis_password: Option<SecretHash>,
@@ -119,6 +123,17 @@ impl Guard {
         self.policy.load_full()
     }
 
+    /// Returns a receiver that is notified after each later change of the policy.
+    pub fn policy_changes(&self) -> watch::Receiver<()> {
+        self.policy_changes.subscribe()
+    }
+
+    /// Records a denial for which only the user's name is known, because another store has the
+    /// connection.
+    pub fn record_forwarded_denial(&self, user: &str, action: &str, denial: &Denial) {
+        self.audit.record_refusal(None, Some(user), action, denial);
+    }
+
     /// Returns the latest refusals on all ports, newest first.
     pub fn recent_refusals(&self) -> Vec<Refusal> {
         self.audit.recent.lock().iter().cloned().collect()
@@ -142,13 +157,16 @@ impl Guard {
     /// Enforces a policy unless a newer one is known, and saves it for the next start. A full disk
     /// postpones saving until the next call, but never delays a revocation.
     pub async fn adopt_policy(self: &Arc<Guard>, policy: Arc<Policy>) {
-        self.policy.rcu(|known| {
+        let former = self.policy.rcu(|known| {
             Arc::clone(if policy.revision > known.revision {
                 &policy
             } else {
                 known
             })
         });
+        if policy.revision > former.revision {
+            self.policy_changes.send_replace(());
+        }
         if self.saved_revision() < Some(policy.revision) {
             let guard = Arc::clone(self);
             let save = move || guard.saved.iter().for_each(|saved| saved.write(&policy));

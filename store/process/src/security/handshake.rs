@@ -50,7 +50,10 @@ impl Guard {
     /// admitted without permissions, so that its first request gets an explanatory error.
     pub async fn accept(self: Arc<Guard>, tcp: TcpStream) -> Option<AcceptedConnection> {
         let address = tcp.peer_addr().ok()?;
-        let refuse = |denial| self.audit.record_refusal(address, None, "connect", &denial);
+        let refuse = |denial| {
+            self.audit
+                .record_refusal(Some(address), None, "connect", &denial)
+        };
         let counted = self.take_address_slot(address.ip()).map_err(refuse).ok()?;
         let (stream, caller) = self.run_handshake(tcp).await.map_err(refuse).ok()?;
         let session = Session {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, SecretHash};
 
-use super::{Denial, Guard};
+use super::{AuditEntry, ChangeKind, Denial, Guard};
 
 /// Maximum number of key bytes shown in a denial.
 const KEY_BYTES_SHOWN: usize = 64;
@@ -97,7 +97,7 @@ impl Session {
             .inspect_err(|denial| {
                 self.guard
                     .audit
-                    .record_refusal(self.address, name, "login", denial)
+                    .record_refusal(Some(self.address), name, "login", denial)
             })
     }
 
@@ -186,15 +186,24 @@ impl Session {
     pub fn record_denial(&self, action: &str, denial: Denial) -> Denial {
         self.guard
             .audit
-            .record_refusal(self.address, self.name(), action, &denial);
+            .record_refusal(Some(self.address), self.name(), action, &denial);
         denial
+    }
+
+    /// Begins the audit line of a change. `action` is a sentence that contains no value or secret.
+    pub fn begin_change(&self, kind: ChangeKind, action: String) -> AuditEntry {
+        AuditEntry {
+            session: self.clone(),
+            kind,
+            action,
+            error: Some("the caller left before the outcome was known".to_owned()),
+        }
     }
 
     /// Writes an administrative change to the audit log, with its error if it failed.
     pub fn record_change(&self, action: &str, error: Option<&str>) {
-        self.guard
-            .audit
-            .record_change(self.address, self.name(), action, error);
+        self.begin_change(ChangeKind::Administrative, action.to_owned())
+            .end(error);
     }
 
     fn check(&self, lacks: impl FnOnce(Rights<'_>) -> Option<String>) -> Result<(), Denial> {
@@ -231,7 +240,8 @@ impl Session {
     }
 }
 
-fn display_key(key: &[u8], if_empty: &str) -> String {
+/// Formats the beginning of a key for a message, or returns `if_empty`.
+pub fn display_key(key: &[u8], if_empty: &str) -> String {
     match key.len() {
         0 => if_empty.to_owned(),
         1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),

@@ -41,15 +41,13 @@ impl Executor {
                 self.dry_run(&words, &caller.impersonate(&user))
             }
             AclQuery::DryRun { .. } => Reply::error("User not found"),
-            AclQuery::Log { entries } => Reply::Array(
-                guard
-                    .recent_refusals()
-                    .iter()
-                    .take(entries)
-                    .map(log_entry)
-                    .collect(),
-            ),
+            AclQuery::Log { entries } => {
+                caller.record_change("ACL LOG", None);
+                let refusals = guard.recent_refusals();
+                Reply::Array(refusals.iter().take(entries).map(log_entry).collect())
+            }
             AclQuery::ResetLog => {
+                caller.record_change("ACL LOG RESET", None);
                 guard.forget_refusals();
                 Reply::OK
             }
@@ -184,7 +182,11 @@ fn log_entry(refusal: &Refusal) -> Reply {
         ),
         (
             "client-info",
-            Reply::text(format!("addr={}", refusal.address)),
+            Reply::text(
+                refusal
+                    .address
+                    .map_or_else(String::new, |it| format!("addr={it}")),
+            ),
         ),
     ])
 }
