@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tinykv_access::{Change, Grant, Policy, SecretHash};
 use tinykv_keys::cluster_version::POLICY_FROM;
-use tinykv_process::security::Session;
+use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
     ChangePolicyRequest, ChangePolicyResponse, GetPolicyRequest, GetPolicyResponse,
@@ -12,7 +12,6 @@ use tinykv_proto::security::{
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use super::audit::AuditEntry;
 use crate::state::{Command, Reply};
 
 /// Maximum number of steps in one policy change.
@@ -82,7 +81,7 @@ impl Access for Service {
             .check_authenticated()
             .and_then(|()| needs.try_for_each(|it| session.check_grant(&it)));
         allowed.map_err(|denial| session.record_denial(&action, denial))?;
-        let mut line = AuditEntry::new(session.clone(), action);
+        let line = session.begin_change(ChangeKind::Administrative, action);
         let revised = self.propose_revision(&policy, &steps, session).await;
         line.end(revised.as_ref().err().map(Status::message));
         Ok(Response::new(ChangePolicyResponse {

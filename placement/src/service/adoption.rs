@@ -1,13 +1,12 @@
 //! Checks whether a standby can be promoted, and applies its primary's users and settings (B13).
 
 use prost::Message;
-use tinykv_process::security::Session;
+use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
 use super::archive::SKIP_MS_MAX;
-use super::audit::AuditEntry;
 use super::configuration::decode;
 use super::{Service, plans};
 use crate::archive::record;
@@ -104,8 +103,8 @@ impl Service {
             return Err(Status::failed_precondition(plan.obstacle));
         }
         let line = session.filter(|_| !commands.is_empty());
-        let mut line =
-            line.map(|it| AuditEntry::new(it, format!("promotion: {}", plan.changes.join("; "))));
+        let action = format!("promotion: {}", plan.changes.join("; "));
+        let line = line.map(|it| it.begin_change(ChangeKind::Administrative, action));
         let executed = async {
             for command in &commands {
                 if let Reply::Refused(refusal) = self.execute(command).await? {
@@ -115,7 +114,7 @@ impl Service {
             Ok(())
         };
         let executed = executed.await;
-        if let Some(line) = &mut line {
+        if let Some(line) = line {
             line.end(executed.as_ref().err().map(Status::message));
         }
         executed.map(|()| AdoptionPlan {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use tinykv_keys::cluster_version::{ARCHIVES_FROM, FENCES_FROM};
-use tinykv_process::security::Session;
+use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{Promotion, Record, Role};
 use tinykv_proto::metapb;
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse, Configuration};
 use tonic::{Request, Status};
 
-use super::audit::AuditEntry;
 use super::{Service, unavailable};
 use crate::archive::record;
 use crate::collection::physical_ms;
@@ -156,11 +155,11 @@ impl Service {
             encoded: next.encode_to_vec().into(),
         };
         let is_order = orders(next) != orders(&record(&state.read()));
-        let mut line = session
+        let line = session
             .filter(|_| is_order)
-            .map(|it| AuditEntry::new(it, orders(next)));
+            .map(|it| it.begin_change(ChangeKind::Administrative, orders(next)));
         let executed = self.execute(&Command::SetArchive(row)).await;
-        if let Some(line) = &mut line {
+        if let Some(line) = line {
             line.end(executed.as_ref().err().map(Status::message));
         }
         executed.map(drop)

@@ -1,5 +1,6 @@
 //! RPCs that export users and settings for a backup, and restore them.
 
+use tinykv_process::security::ChangeKind;
 use tinykv_proto::pdpb::StateRow;
 use tinykv_proto::placement::{
     Configuration, ExportConfigurationRequest, ExportConfigurationResponse,
@@ -9,7 +10,6 @@ use tonic::{Request, Status};
 
 use super::Service;
 use super::access::session;
-use super::audit::AuditEntry;
 use crate::convert::{rows_to_proto, state_from_rows};
 use crate::state::{Reply, Restoration, State};
 
@@ -64,7 +64,8 @@ impl Service {
                 )));
             }
             let changes = [&plan.additions[..], &plan.overwrites].concat().join("; ");
-            let mut line = AuditEntry::new(session.clone(), format!("restore: {changes}"));
+            let action = format!("restore: {changes}");
+            let line = session.begin_change(ChangeKind::Administrative, action);
             let executed = self.execute_restoration(&plan).await;
             line.end(executed.as_ref().err().map(Status::message));
             executed?;

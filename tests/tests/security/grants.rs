@@ -61,7 +61,7 @@ async fn policy_changes_reach_open_connections_and_outlast_placement() {
     for (process, words) in [
         ("placement-1", "remove user other"),
         ("placement-1", "replica_count"),
-        ("placement-1", "ChangeRule"),
+        ("placement-1", "set the cluster's rule: 1 replica"),
         ("store-1", "no_grant"),
     ] {
         let audit = || secured.text(&format!("{process}/audit.log"));
