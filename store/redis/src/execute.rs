@@ -1,12 +1,14 @@
 //! Authorizes and executes planned calls.
 //!
 //! * [`access`] handles logins and checks the grants that a call needs.
+//! * [`audit`] describes the calls that the audit log records.
 //! * [`local`] answers short reads from this store's own replicas while they are parsed.
 //! * [`jobs`] executes units, blocking commands and scripts.
 //! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`], [`clients`] and [`legacy`].
 
 pub(crate) mod access;
 mod acl;
+pub(crate) mod audit;
 mod calls;
 mod clients;
 mod consumers;

@@ -43,6 +43,7 @@ pub(super) use acl::AclQuery;
 pub(super) use call::{Access, Call, Page, TimeUnit, ValueProperty};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use commands::first_key;
+pub(super) use config::{SLOW_LOG_CAPACITY, SLOW_LOG_THRESHOLD};
 pub(super) use direct::{byte_range, command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, words_memory_bytes};
 pub(super) use server::{CommandStats, Sections, ServerInfo};

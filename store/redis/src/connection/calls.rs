@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::pipeline::SequenceNumber;
 use super::{Calls, Completion, Connection, FinishedCall};
 use crate::cluster::units::Attachments;
+use crate::execute::audit::AuditedCall;
 use crate::execute::jobs::Runner;
 use crate::limits::{CALLS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX};
 use crate::plan::{Call, Job};
@@ -53,8 +54,10 @@ impl<'a> Connection<'a> {
         let Call::Job(first) = call else {
             let is_read =
                 call.point_reads().is_some() || matches!(call, Call::Keys(..) | Call::Scan(_));
+            let audited = AuditedCall::begin(&call, &self.caller);
             return async move {
                 let reply = executor.perform(call.clone(), protocol).await;
+                audited.end(&call, &reply);
                 executor.metrics.on_read(&call, &reply);
                 executor.log_if_slow(client, started, || call.words());
                 tracking.on_local_write(|| call.written_keys());

@@ -11,8 +11,8 @@ use crate::limits::CONNECTIONS_MAX;
 use crate::notifications::{ConfigCall, Flags, SETTING};
 use crate::protocol::parser::ARGUMENT_BYTES_MAX;
 
-const SLOW_LOG_THRESHOLD: &str = "slowlog-log-slower-than";
-const SLOW_LOG_CAPACITY: &str = "slowlog-max-len";
+pub(crate) const SLOW_LOG_THRESHOLD: &str = "slowlog-log-slower-than";
+pub(crate) const SLOW_LOG_CAPACITY: &str = "slowlog-max-len";
 
 pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match (arguments.subcommand().as_str(), &arguments.words[1..]) {

@@ -19,7 +19,7 @@ use crate::reply::Reply;
 use crate::script::ScriptId;
 
 pub use codec::checksum;
-pub use command::{Usage, usage};
+pub use command::{Usage, describe_change, usage};
 
 /// The flags of functions. Only the first has an effect.
 pub const FLAGS: [&str; 5] = [

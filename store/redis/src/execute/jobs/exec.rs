@@ -15,6 +15,7 @@ use super::Runner;
 use crate::cluster::refusal;
 use crate::cluster::refusal::Outcome;
 use crate::cluster::scripts::ScriptCall;
+use crate::execute::audit::AuditedCall;
 use crate::execute::calls;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::plan::{Action, Call, Item, Transaction, WatchedKeys};
@@ -82,7 +83,12 @@ impl Runner<'_> {
             let reply = match self.executor.resolve(Action::clone(action), &self.caller) {
                 _ if bytes > ANSWER_BYTES_MAX => too_long_error(),
                 Action::Answer(reply) => reply,
-                Action::Call(call) => calls::dispatch(self.executor, call).boxed().await,
+                Action::Call(call) => {
+                    let audited = AuditedCall::begin(&call, &self.caller);
+                    let reply = calls::dispatch(self.executor, call.clone()).boxed().await;
+                    audited.end(&call, &reply);
+                    reply
+                }
                 other => unreachable!("{other:?} is never queued"),
             };
             bytes += reply.size();

@@ -67,6 +67,21 @@ pub fn usage(words: &[Bytes]) -> Usage {
     }
 }
 
+/// Describes a `FUNCTION` command that may change the libraries, without their code.
+pub fn describe_change(words: &[Bytes]) -> Option<String> {
+    let name = match usage(words) {
+        Usage::Describe | Usage::ReadCode => return None,
+        Usage::Load => parse_name(words.last()?).ok(),
+        Usage::Delete => words.get(2).filter(|it| check_name(it).is_ok()).cloned(),
+        Usage::Flush => None,
+    };
+    let subcommand = keyword(&words[1]).to_uppercase();
+    Some(match name {
+        Some(name) => format!("FUNCTION {subcommand} {}", excerpt(&name)),
+        None => format!("FUNCTION {subcommand}"),
+    })
+}
+
 impl Libraries {
     /// Executes a `FUNCTION` command. Returns its reply, and the libraries after it.
     ///
