@@ -153,7 +153,8 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let follow_policy = Arc::clone(&placement).follow_policy(Arc::clone(&guard), stop.clone());
     let listeners = Listeners {
         grpc: server,
-        resp: resp.map(|listener| listener.with_guard(guard)),
+        resp: resp.map(|listener| listener.with_guard(Arc::clone(&guard))),
+        guard,
         memory: (budget, memory),
     };
     let opened = (dir, storage, expiry);
@@ -175,6 +176,8 @@ struct Listeners {
     grpc: Server,
     /// The listener for Redis clients, if enabled.
     resp: Option<tinykv_redis::Listener>,
+    /// The guard of both.
+    guard: Arc<Guard>,
     /// The memory limits for incoming requests.
     memory: (memory::Shares, MemoryMonitor),
 }
@@ -250,7 +253,7 @@ impl Store {
         let (platform, backlog) = (Arc::new(platform(&servers)), BacklogRule::STANDARD);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(platform, &context, serving.clone(), memories, backlog);
-        let options = resp::unit_options(&settings, &shares, &hooks);
+        let options = resp::unit_options(&settings, &shares, &hooks, listeners.guard);
         let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
         let probes = probes(cluster, node.handle(), fatal, stop.clone());
         let checker = Checker::new(node.handle(), context.clone(), stores.clone());

@@ -33,7 +33,7 @@ use tinykv_keys::cluster_version::{PROGRESS_FROM, UNITS_FROM};
 use tinykv_lua::Scripts;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::space::Space;
-use tinykv_process::security::Session;
+use tinykv_process::security::{Denial, Guard, Session};
 use tinykv_proto::store::{RawUnitsRequest, RawUnitsResponse};
 use tinykv_types::call::{Call, Request, Response};
 use tinykv_types::portable::draft;
@@ -74,6 +74,8 @@ pub struct UnitOptions {
     pub large_transaction_keys: usize,
     /// The receiver of the node's writes.
     pub recordings: Arc<Recordings>,
+    /// The guard whose audit log records the grants that units lack.
+    pub guard: Arc<Guard>,
 }
 
 /// Executes units. Clones share their state.
@@ -108,6 +110,7 @@ impl Default for UnitOptions {
             stage_bytes: 4 << 20,
             large_transaction_keys: 4 << 10,
             recordings: Arc::default(),
+            guard: Arc::default(),
         }
     }
 }
@@ -255,6 +258,7 @@ impl UnitService {
                 step,
                 touched,
                 is_heavy,
+                missing_grants,
             } = match needs.next_attempt() {
                 Attempt::Locked => {
                     Box::pin(self.run_locked(to, &call, &keys, needs.class, &mut arrival)).await?
@@ -271,6 +275,10 @@ impl UnitService {
             match step {
                 Step::Answer(response) => {
                     self.record_attempt(&call, &response);
+                    // Earlier attempts are discarded, so only the final run is recorded.
+                    for (unit, lacks) in missing_grants {
+                        self.record_denial(&call, &call.units[unit], lacks);
+                    }
                     return Ok(response);
                 }
                 Step::Awaited(key) => {
@@ -297,6 +305,21 @@ impl UnitService {
             }
         }
         Err(Overload::NoTurn.into())
+    }
+
+    /// Records that a unit lacked a grant (P4). Of its arguments, only a script's digest is shown.
+    #[cold]
+    fn record_denial(&self, call: &Call, unit: &Unit, lacks: String) {
+        let user = call.grants.as_ref().map_or("", |it| &it.user);
+        let denial = Denial::NoGrant {
+            user: user.to_owned(),
+            lacks,
+        };
+        let (action, guard) = (unit.name(), &self.state.options.guard);
+        match self.session().filter(|it| !it.is_process()) {
+            Some(session) => drop(session.record_denial(&action, denial)),
+            None => guard.record_forwarded_denial(user, &action, &denial),
+        }
     }
 
     fn check(&self, to: &Destination, call: &Call) -> Result<(), ServeError> {

@@ -52,7 +52,8 @@ impl Default for Reader {
 }
 
 impl Reader {
-    /// Runs a command at time `now`. Returns `None` if a unit would have stopped or written.
+    /// Runs a command at time `now`. Returns `None` if a unit would have stopped, written or
+    /// lacked a grant.
     pub fn run(
         &mut self,
         command: &ReadCommand<'_>,
@@ -68,6 +69,8 @@ impl Reader {
         (cx.session.database, cx.session.protocol) = (command.database, command.protocol);
         (cx.session.times, cx.session.grants) = (command.times, command.grants);
         let reply = commands::execute(&mut cx, command.words).ok();
+        // Only a unit's denial reaches the audit log.
+        let reply = reply.filter(|_| cx.session.missing_grant.get().is_none());
         let keys = || state.values().map(|(key, _)| key);
         let span = keys()
             .nth(1)

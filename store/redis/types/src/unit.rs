@@ -218,6 +218,20 @@ impl Unit {
         )
     }
 
+    /// Returns `exec` or the name of the command, followed by a script's digest. It has no other argument.
+    pub fn name(&self) -> String {
+        match (self.specs().next(), &self.commands[..]) {
+            (Some(spec), [words]) if !self.is_transaction => {
+                match words.get(1).and_then(|it| ScriptId::parse(it)) {
+                    Some(id) if spec.group == "scripting" => format!("{} {id}", spec.name),
+                    _ => spec.name.to_owned(),
+                }
+            }
+            (_, []) => "watch".to_owned(),
+            _ => "exec".to_owned(),
+        }
+    }
+
     /// Returns whether any command could write or publish.
     pub fn may_write(&self) -> bool {
         self.specs().any(commands::Spec::may_write)

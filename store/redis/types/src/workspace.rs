@@ -72,6 +72,8 @@ pub struct Run {
     pub adds_data: bool,
     /// The work that was spent.
     pub work: u64,
+    /// The first grant that the caller lacked, as in ``read on key `a` ``.
+    pub missing_grant: Option<String>,
 }
 
 /// The writes of all units of a workspace.
@@ -139,7 +141,7 @@ impl Workspace {
             ..Session::default()
         };
         let mut outcome = evaluate(&mut cx, unit);
-        let work = cx.meter.work;
+        let (work, missing_grant) = (cx.meter.work, cx.session.missing_grant.take());
         // The run may have exceeded its budget only because of a guessed count.
         if !cx.session.uncounted.is_empty()
             && outcome
@@ -179,6 +181,7 @@ impl Workspace {
             touched,
             has_written: self.state.commit_unit(),
             work,
+            missing_grant,
         }
     }
 

@@ -14,6 +14,7 @@ use tinykv_node::transport::Resolver;
 use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
+use tinykv_process::security::Guard;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
 use tinykv_redis::discovery::{Discovery, DiscoveryOptions, Endpoint};
@@ -171,6 +172,7 @@ pub(super) fn unit_options(
     settings: &Settings,
     shares: &Shares,
     hooks: &StoreHooks,
+    guard: Arc<Guard>,
 ) -> UnitOptions {
     UnitOptions {
         allows_scripts: settings.resp_scripts == Switch::On,
@@ -180,6 +182,7 @@ pub(super) fn unit_options(
             memory_bytes: usize::try_from(shares.calls).unwrap_or(usize::MAX),
         },
         recordings: Arc::clone(&hooks.recordings),
+        guard,
         ..UnitOptions::default()
     }
 }

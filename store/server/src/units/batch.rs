@@ -37,6 +37,8 @@ pub(super) struct Outcome {
     pub(super) touched: Vec<Bytes>,
     /// Whether the call's units used more work than an inline budget has.
     pub(super) is_heavy: bool,
+    /// For each unit that lacked a grant, its position in the call and the first such grant.
+    pub(super) missing_grants: Vec<(usize, String)>,
 }
 
 /// The next step of a call. After any but `Answer`, the attempt has changed nothing.
@@ -113,6 +115,8 @@ pub(super) struct Evaluation<'a> {
     work: u64,
     /// The size of the replies and home keys so far.
     bytes: usize,
+    /// The [`Outcome::missing_grants`] of the current call.
+    missing_grants: Vec<(usize, String)>,
     batch: Batch,
 }
 
@@ -122,6 +126,7 @@ impl From<Step> for Outcome {
             step,
             touched: Vec::new(),
             is_heavy: false,
+            missing_grants: Vec::new(),
         }
     }
 }
@@ -168,6 +173,7 @@ impl<'a> Evaluation<'a> {
             budget_class: pace,
             work: 0,
             bytes: 0,
+            missing_grants: Vec::new(),
             batch: Batch::default(),
         }
     }
@@ -204,6 +210,7 @@ impl<'a> Evaluation<'a> {
                 step,
                 touched,
                 is_heavy,
+                missing_grants: std::mem::take(&mut self.missing_grants),
             });
         }
         self.batch.changes = self.workspace.finish();
@@ -318,6 +325,9 @@ impl<'a> Evaluation<'a> {
                 Err(step) if results.is_empty() => return Err(step),
                 Err(_) => break,
             };
+            if let Some(grant) = run.missing_grant {
+                self.missing_grants.push((results.len(), grant));
+            }
             let messages = result
                 .messages
                 .iter()

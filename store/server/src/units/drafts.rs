@@ -58,6 +58,10 @@ impl UnitService {
         if call.units[0].declared_keys().any(|key| key != call.home) {
             return Err(RequestError::MalformedUnits.into());
         }
+        // The step checks this itself, and answers with the error.
+        if let Some(lacks) = (call.grants.as_ref()).and_then(|it| it.missing_to_write(&call.home)) {
+            self.record_denial(call, &call.units[0], lacks);
+        }
         if self.time() == PlacementTime(0) {
             return Err(time_unknown());
         }

@@ -1,5 +1,6 @@
 //! The caller of a unit: its database, protocol and grants, and what it gets besides replies.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ pub(crate) struct Session<'a> {
     pub(crate) protocol: Protocol,
     pub(crate) times: Times,
     pub(crate) grants: Option<&'a Grants>,
+    /// The first grant that the caller has lacked, even if a script caught the error.
+    pub(crate) missing_grant: OnceCell<String>,
     pub(crate) interpreter: Option<&'a dyn Interpreter>,
     pub(crate) listings: &'a [(Search, Vec<Bytes>)],
     /// The keys that the running script has declared, or `None` outside scripts.
@@ -67,7 +70,7 @@ impl Session<'_> {
         if prefixes.iter().any(|prefix| raw_key.starts_with(prefix)) {
             Ok(())
         } else {
-            Err(denial(
+            Err(self.deny(
                 grants,
                 &format!("{level} on key {}", key_excerpt(raw_key, "``")),
             ))
@@ -92,10 +95,31 @@ impl Session<'_> {
             key_excerpt(&lower, "the first key"),
             key_excerpt(&glob::prefix_end(&lower), "the last"),
         );
-        Err(denial(
+        Err(self.deny(
             grants,
             &format!("read on the whole range from {lower} to {upper}"),
         ))
+    }
+
+    #[cold]
+    fn deny(&self, grants: &Grants, lacks: &str) -> Box<Failure> {
+        self.missing_grant.get_or_init(|| lacks.to_owned());
+        let user = &grants.user;
+        error_with_code(&format!(
+            "NOPERM user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`"
+        ))
+    }
+}
+
+impl Grants {
+    /// Describes the grant that is missing to write a raw key, if one is.
+    pub fn missing_to_write(&self, raw_key: &Bytes) -> Option<String> {
+        let session = Session {
+            grants: Some(self),
+            ..Session::default()
+        };
+        session.check(Access::Write, raw_key).err()?;
+        session.missing_grant.into_inner()
     }
 }
 
@@ -119,13 +143,6 @@ pub(crate) fn raw_key(database: Database, word: &Bytes) -> Outcome<Bytes> {
         ))),
         Err(limit) => Err(error(&limit.to_string())),
     }
-}
-
-fn denial(grants: &Grants, lacks: &str) -> Box<Failure> {
-    let user = &grants.user;
-    error_with_code(&format!(
-        "NOPERM user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`"
-    ))
 }
 
 fn key_excerpt(key: &[u8], if_empty: &str) -> String {
