@@ -4,11 +4,12 @@
 //! `access` checks the caller's grants, [`admission`] refuses the excess of an overload, and [`routing`]
 //! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
 //! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
-//! a response, and `activity`, `metrics` and `load` record the call.
+//! a response, and `activity`, `audit`, `metrics` and `load` record the call.
 
 pub(crate) mod access;
 pub(crate) mod activity;
 pub mod admission;
+pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod call;
 pub mod convert;

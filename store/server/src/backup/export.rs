@@ -7,6 +7,7 @@ use std::time::Duration;
 use tinykv_backup::file::Writer;
 use tinykv_keys::Bounds;
 use tinykv_machine::space;
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::backup::{ExportRegionRequest, ExportRegionResponse, Family, Part};
 use tinykv_transaction::Timestamp;
 
@@ -15,6 +16,7 @@ use super::pairs::Pairs;
 use super::source::Source;
 use crate::context::throttle::Throttle;
 use crate::serve::ServeError;
+use crate::serve::audit;
 use crate::serve::call::{Call, Destination};
 
 /// Timeout for taking a region's snapshot, including the handling of its locks.
@@ -24,6 +26,10 @@ impl Call for ExportRegionRequest {
     type Service = BackupService;
 
     const IS_TIMED: bool = false;
+
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        audit::export(caller, self)
+    }
 
     async fn execute(
         self,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_backup::{Cluster, Error, Job, Location, Removal};
-use tinykv_process::security::Session;
+use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup as pb;
 use tinykv_proto::backup::backup_server::Backup;
@@ -220,10 +220,16 @@ impl Backup for Backups {
             let Progress { url, regions, regions_done, .. } = self.progress();
             Status::failed_precondition(format!("a backup to {url} is in progress, at {regions_done} of {regions} regions: try again after it"))
         })?;
+        // An invalid URL is not shown, because it may contain credentials.
+        let url = Location::parse_url(&request.get_ref().url);
+        let action = format!("backup to {}", url.as_deref().unwrap_or("an invalid URL"));
+        let entry = session(&request).map(|it| it.begin_change(ChangeKind::Administrative, action));
         let progress = self.begin(turn, request.get_ref(), None).await;
-        let progress = progress.map_err(error_to_status)?;
-        audit(&request, &format!("backup to {}", progress.url));
-        Ok(Response::new(progress))
+        let progress = progress.map_err(error_to_status);
+        if let Some(entry) = entry {
+            entry.end(progress.as_ref().err().map(Status::message));
+        }
+        progress.map(Response::new)
     }
 
     async fn watch(&self, _: Request<pb::WatchRequest>) -> Result<Response<Progress>, Status> {
@@ -242,15 +248,6 @@ impl Backup for Backups {
         &self,
         request: Request<pb::RestoreFileRequest>,
     ) -> Result<Response<pb::RestoreFileResponse>, Status> {
-        if let pb::RestoreFileRequest {
-            writes: true,
-            url,
-            file: Some(file),
-            ..
-        } = request.get_ref()
-        {
-            audit(&request, &format!("restore {url}/data/{}", file.sha256));
-        }
         let _file = self.files.acquire().await;
         call::serve(&self.calls, request).await
     }
@@ -259,9 +256,6 @@ impl Backup for Backups {
         &self,
         request: Request<pb::RemoveOthersRequest>,
     ) -> Result<Response<pb::RemoveOthersResponse>, Status> {
-        if request.get_ref().writes {
-            audit(&request, "remove keys that a backup lacks");
-        }
         call::serve(&self.calls, request).await
     }
 
@@ -276,6 +270,12 @@ impl Backup for Backups {
         &self,
         request: Request<pb::MomentRequest>,
     ) -> Result<Response<pb::MomentResponse>, Status> {
+        // The start of a backup stands for the pause that its store requests.
+        if let Some(session) = session(&request).filter(|it| !it.is_process())
+            && request.get_ref().step() == pb::Step::Pause
+        {
+            session.record_change("pause writes for a clone", None);
+        }
         self.calls
             .execute_moment_step(request.into_inner())
             .await
@@ -292,8 +292,6 @@ fn error_to_status(error: Error) -> Status {
     }
 }
 
-fn audit<T>(request: &Request<T>, action: &str) {
-    if let Some(session) = request.extensions().get::<Session>() {
-        session.record_change(action, None);
-    }
+fn session<T>(request: &Request<T>) -> Option<&Session> {
+    request.extensions().get()
 }

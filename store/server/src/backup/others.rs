@@ -9,6 +9,7 @@ use tinykv_command::Operation;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_machine::raw::read::{View, ViewError};
 use tinykv_machine::space::{self, Space};
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::backup::{Family, Pair, RemoveOthersRequest, RemoveOthersResponse};
 use tinykv_transaction::command::Action;
 
@@ -17,6 +18,7 @@ use super::compare::look_up;
 use super::pairs::is_internal;
 use super::restore::BATCH_TIME_MAX;
 use crate::serve::ServeError;
+use crate::serve::audit;
 use crate::serve::call::{Call, Destination};
 use crate::serve::read::FirstAttempt;
 
@@ -27,6 +29,10 @@ impl Call for RemoveOthersRequest {
     type Service = BackupService;
 
     const IS_TIMED: bool = false;
+
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        audit::removal(caller, self)
+    }
 
     async fn execute(
         self,

@@ -7,6 +7,7 @@ use tinykv_backup::{add_tally, contains, file};
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::space::{self, Space};
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::backup::{Cursor, Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
 use tinykv_transaction::command::Action;
 
@@ -15,6 +16,7 @@ use super::batches::Batches;
 use crate::mvcc::commands::{KEYS_MAX, check_keys};
 use crate::raw::keys::time_unknown;
 use crate::serve::ServeError;
+use crate::serve::audit;
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 
@@ -48,6 +50,10 @@ impl Call for RestoreFileRequest {
     type Service = BackupService;
 
     const IS_TIMED: bool = false;
+
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        audit::restore(caller, self)
+    }
 
     async fn execute(
         self,

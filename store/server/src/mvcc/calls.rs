@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::mvcc::{KeyRange, KeyRead};
 use tinykv_machine::raw::read::{Order, Values};
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal, RollbackReason, Secondaries, Status};
 use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutation, Prewrite};
@@ -20,6 +21,7 @@ use super::commits::ReadKeys;
 use super::errors::{lock_info, locked_error, to_key_error};
 use crate::context::platform::{RegionAnswer, RegionCall};
 use crate::serve::ServeError;
+use crate::serve::audit;
 use crate::serve::call::{Call, Destination};
 
 impl Call for pb::GetRequest {
@@ -322,6 +324,11 @@ impl Call for pb::ScanLockRequest {
 impl Call for pb::DeleteRangeRequest {
     type Service = MvccService;
 
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        let begin = || audit::range_delete(caller, "MVCC keys", &self.start_key, &self.end_key);
+        (!self.notify_only).then(begin)
+    }
+
     async fn execute(
         self,
         calls: &MvccService,
@@ -342,6 +349,15 @@ impl Call for pb::DeleteRangeRequest {
 
 impl Call for pb::UnsafeDestroyRangeRequest {
     type Service = MvccService;
+
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        Some(audit::range_delete(
+            caller,
+            "MVCC keys",
+            &self.start_key,
+            &self.end_key,
+        ))
+    }
 
     async fn execute(
         self,

@@ -9,6 +9,8 @@ use tinykv_machine::raw::plan::{self, Pair};
 use tinykv_machine::raw::ranges::BatchScanOptions;
 use tinykv_machine::raw::read::Values;
 use tinykv_machine::raw::read::require_string;
+use tinykv_machine::space::Space;
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::kvrpcpb as pb;
 
 use super::RawService;
@@ -16,6 +18,7 @@ use super::keys::{ScanParams, time_left};
 use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 use crate::serve::request::{complete_ranges, scan_order};
+use crate::serve::{audit, convert};
 
 impl Call for pb::RawGetRequest {
     type Service = RawService;
@@ -249,6 +252,19 @@ impl Call for pb::RawBatchDeleteRequest {
 
 impl Call for pb::RawDeleteRangeRequest {
     type Service = RawService;
+
+    fn begin_audit(&self, caller: &Session) -> Option<AuditEntry> {
+        let keys = match convert::request_space(self.context.as_ref()) {
+            Ok(Space::Keyspace) => "raw keys of the keyspace",
+            Ok(Space::Plain) | Err(_) => "raw keys",
+        };
+        Some(audit::range_delete(
+            caller,
+            keys,
+            &self.start_key,
+            &self.end_key,
+        ))
+    }
 
     async fn execute(
         self,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tinykv_keys::KeyView;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::space::Space;
-use tinykv_process::security::Session;
+use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::kvrpcpb::Context;
 use tinykv_proto::{archive, backup, kvrpcpb as pb, store};
 use tinykv_raft::GroupId;
@@ -62,6 +62,11 @@ pub trait Call: Message + Authorize {
     /// Returns whether this request waits on purpose, so that its latency is not recorded.
     fn is_long_poll(&self) -> bool {
         false
+    }
+
+    /// Begins the request's line in the audit log, if it has one.
+    fn begin_audit(&self, _caller: &Session) -> Option<AuditEntry> {
+        None
     }
 
     /// Executes the request.
@@ -125,7 +130,11 @@ async fn respond<C: Call>(
     } else {
         call_guard::<C>(calls, id, region, platform.now())
     };
+    let entry = (calls.session()).and_then(|it| call.begin_audit(it).map(Box::new));
     let outcome = call.execute(service, deadline).await;
+    if let Some(entry) = entry {
+        entry.end(outcome.as_ref().err().map(ServeError::summary));
+    }
     if let Some(served) = &mut served {
         served.failure = outcome.as_ref().err().map(ServeError::summary);
     }
