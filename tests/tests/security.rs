@@ -1,5 +1,6 @@
 //! TLS, identities and grants, on clusters of real processes.
 
+mod audit;
 mod backups;
 mod bad_input;
 mod callers;

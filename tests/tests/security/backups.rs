@@ -31,6 +31,7 @@ async fn a_new_cluster_gets_the_users_and_settings_of_a_backup() {
     assert!(!new.ctl("get a/1").await.status.success());
 
     new.done(&format!("{restore} --yes")).await;
+    new.await_change("restore: ").await;
     for line in ["user list", "role list", "auth status", "config show"] {
         assert_eq!(new.done(line).await, old.done(line).await);
     }

@@ -189,6 +189,13 @@ impl Secured {
         self.refused(&format!("{line} lost-0 --yes"), "belongs to a member")
             .await;
         let plan = self.done(&format!("{line} placement-1 --yes")).await;
+        let logs = || {
+            (1..=self.cluster.stores().len()).map(|it| self.file(&format!("store-{it}/audit.log")))
+        };
+        let has_line =
+            |log| std::fs::read_to_string(log).is_ok_and(|it| it.contains("rebuild placement"));
+        self.until("an audit line", async || logs().any(has_line))
+            .await;
         serde_json::from_str(&plan).expect("JSON")
     }
 

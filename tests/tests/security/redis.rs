@@ -36,7 +36,7 @@ const TABLE: &[(Rank, &str)] = &[
 
 const SOURCE: &str = r#""if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end""#;
 
-fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
+pub(super) fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
     TABLE
         .iter()
         .flat_map(|(need, rows)| rows.split(", ").map(|row| (*need, row)))

@@ -101,7 +101,7 @@ macro_rules! rows {
 }
 
 #[expect(clippy::needless_update, reason = "a row may name all fields")]
-fn table() -> Vec<Row> {
+pub(super) fn table() -> Vec<Row> {
     const KEY: Bytes = Bytes::from_static(b"a/1");
     let range = || {
         [pb::KeyRange {
@@ -220,18 +220,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
     for caller in secured.callers().await {
         let mut channels = BTreeMap::new();
         for (path, need, message) in table() {
-            let addresses = match path.split(['.', '/']).rev().nth(1) {
-                Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus") => {
-                    vec![store]
-                }
-                Some("Peer" | "Protection" | "Health" | "Clones" | "Process") => {
-                    vec![store, member]
-                }
-                Some("Rebuild") if path.ends_with("Survey") => vec![store, member],
-                Some("Rebuild") => vec![store],
-                _ => vec![member],
-            };
-            for address in addresses {
+            for address in servers(&path).iter().map(|it| secured.cluster.address(*it)) {
                 // Discard old channels, because the server closes unauthenticated connections after
                 // a few seconds.
                 channels.retain(|_, (_, made): &mut (_, Instant)| {
@@ -277,8 +266,22 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
     }
 }
 
+/// Returns the processes that serve an RPC.
+pub(super) fn servers(path: &str) -> &'static [Node] {
+    match path.split(['.', '/']).rev().nth(1) {
+        Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus") => {
+            &[Node::Store(0)]
+        }
+        Some("Rebuild") if !path.ends_with("Survey") => &[Node::Store(0)],
+        Some("Peer" | "Protection" | "Health" | "Clones" | "Process" | "Rebuild") => {
+            &[Node::Store(0), Node::Placement(0)]
+        }
+        _ => &[Node::Placement(0)],
+    }
+}
+
 /// Calls an RPC and classifies the result. An error from the service itself counts as served.
-async fn call(channel: Channel, path: &str, message: Vec<u8>) -> Outcome {
+pub(super) async fn call(channel: Channel, path: &str, message: Vec<u8>) -> Outcome {
     let mut grpc = tonic::client::Grpc::new(channel);
     if grpc.ready().await.is_err() {
         return Outcome::Disconnected;
