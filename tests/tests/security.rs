@@ -5,6 +5,7 @@ mod backups;
 mod bad_input;
 mod callers;
 mod clients;
+mod connections;
 mod direct;
 mod drills;
 mod feeds;

@@ -26,6 +26,7 @@ use prometheus_client::registry::Registry;
 use tinykv_proto::security::protection_server::ProtectionServer;
 use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -57,6 +58,8 @@ const PENDING_RESETS_MAX: usize = 8192;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for the response to a keepalive ping. It equals the highest `--ping-timeout-ms`.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a connection stays open after it has lost its identity.
+const IDENTITY_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A bound port that does not serve yet.
 #[derive(Debug)]
@@ -303,7 +306,8 @@ async fn serve_connection(
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let origin = connection.origin();
-    let misdirected = origin.misdirected.clone();
+    let (misdirected, caller) = (origin.misdirected.clone(), Arc::clone(&origin));
+    let identity_lost = caller.has_policy().then(|| caller.identity_lost());
     let (unsent, pool) = (
         Arc::clone(&origin.unsent),
         gate.memory.as_ref().map(|it| it.calls().clone()),
@@ -323,6 +327,11 @@ async fn serve_connection(
         outcome = &mut serving => outcome,
         Some(()) = OptionFuture::from(pool.as_ref().map(|pool| unsent.stalls_others(pool))) => {
             return tracing::warn!("closing a gRPC connection whose client reads nothing, to free memory");
+        }
+        Some(()) = OptionFuture::from(identity_lost) => {
+            // Calls in flight get their answers, but a stream would keep the connection forever.
+            serving.as_mut().graceful_shutdown();
+            timeout(IDENTITY_GRACE_PERIOD, serving).await.unwrap_or(Ok(()))
         }
         _ = closing.run_until_cancelled(misdirected.cancelled()) => {
             serving.as_mut().graceful_shutdown();

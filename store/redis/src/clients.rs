@@ -77,6 +77,13 @@ impl Clients {
         self.tracking.remove(id);
     }
 
+    /// Wakes all connections, so that each checks its identity and its subscriptions.
+    pub(crate) fn signal_all(&self) {
+        for client in self.matching(&Filter::default()) {
+            client.signal();
+        }
+    }
+
     fn matching(&self, filter: &Filter) -> Vec<Arc<Client>> {
         let mut all = Vec::from_iter(self.open.lock().by_id.values().cloned());
         all.retain(|it| filter.matches(it));

@@ -139,7 +139,8 @@ impl RespServer {
         let (shared, stopped) = (Arc::clone(&self.executor.shared), stop.clone());
         let notify = async move { notifier.run(&shared.clients.tracking, stopped).await };
         tasks.spawn("keyspace notifications", notify.boxed());
-        let mut handshakes = FuturesUnordered::new();
+        let (mut handshakes, mut policy_changes) =
+            (FuturesUnordered::new(), guard.policy_changes());
         loop {
             tokio::select! {
                 stream = listener.accept(), if handshakes.len() < guard.handshakes_max() => {
@@ -157,6 +158,7 @@ impl RespServer {
                         drop(permit);
                     });
                 }
+                Ok(()) = policy_changes.changed() => self.executor.shared.clients.signal_all(),
                 () = stop.requested() => return self.executor.discovery.drain_signal().request(),
             }
         }

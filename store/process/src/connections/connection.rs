@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
+use arc_swap::ArcSwapOption;
 use axum::http::HeaderValue;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -56,7 +57,9 @@ pub(crate) struct Origin {
     /// The caller, as identified by its certificate.
     pub(super) session: Session,
     pub(super) login: Mutex<Option<LastLogin>>,
-    /// Cancelled by the first authenticated request.
+    /// The caller of the last successful login, if there was one.
+    pub(super) logged_in: ArcSwapOption<Session>,
+    /// Cancelled once the certificate or a request has identified the caller.
     pub(super) identified: CancellationToken,
     /// Cancelled when the caller has reached the wrong process, to close the connection.
     pub(crate) misdirected: CancellationToken,
@@ -72,6 +75,29 @@ pub(super) struct LastLogin {
     pub(super) verdict: Result<Session, Denial>,
 }
 
+impl Origin {
+    /// Returns whether the process uses the policy.
+    pub(crate) fn has_policy(&self) -> bool {
+        self.session.guard().has_tls()
+    }
+
+    /// Waits until a change of the policy has invalidated the connection's identity (P7). A
+    /// connection that never had one is left to [`AUTH_TIMEOUT`].
+    pub(crate) async fn identity_lost(&self) {
+        let mut changes = self.session.guard().policy_changes();
+        self.identified.cancelled().await;
+        loop {
+            let logged_in = self.logged_in.load_full();
+            let caller = logged_in.as_deref().unwrap_or(&self.session);
+            if let Err(denial) = caller.check_authenticated() {
+                caller.record_denial("connect", denial);
+                return;
+            }
+            changes.changed().await.expect("the guard has the sender");
+        }
+    }
+}
+
 impl Connection {
     pub(super) async fn accept(
         guard: Arc<Guard>,
@@ -83,7 +109,10 @@ impl Connection {
         let accepted = closed.run_until_cancelled(guard.accept(tcp)).await??;
         let (session, identified) = (accepted.session.clone(), CancellationToken::new());
         let standing = match session.check_authenticated() {
-            Ok(()) => AuthState::Authenticated,
+            Ok(()) => {
+                identified.cancel();
+                AuthState::Authenticated
+            }
             Err(_) => {
                 let verdict = timeout(AUTH_TIMEOUT, identified.clone().cancelled_owned());
                 AuthState::Pending {
@@ -100,6 +129,7 @@ impl Connection {
                 slot: place,
                 session,
                 login: Mutex::default(),
+                logged_in: ArcSwapOption::empty(),
                 misdirected: CancellationToken::new(),
                 health_calls: AtomicUsize::new(0),
                 unsent: Arc::default(),

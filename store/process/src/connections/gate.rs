@@ -215,6 +215,9 @@ impl Origin {
             .session
             .log_in(Login::from_header(value.as_bytes()))
             .await;
+        if let Ok(session) = &verdict {
+            self.logged_in.store(Some(Arc::new(session.clone())));
+        }
         last.insert(LastLogin {
             header: value.clone(),
             revision,

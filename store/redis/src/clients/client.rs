@@ -127,7 +127,7 @@ impl Client {
         self.is_signalled.load(Ordering::Acquire) && self.is_signalled.swap(false, Ordering::AcqRel)
     }
 
-    fn signal(&self) {
+    pub(super) fn signal(&self) {
         self.is_signalled.store(true, Ordering::Release);
         self.waker.wake();
     }

@@ -58,6 +58,8 @@ impl Connection<'_> {
             Ok(caller) => {
                 self.unauthenticated_bytes = None;
                 self.set_caller(caller);
+                // The policy may have changed while the secret was verified.
+                self.check_identity();
                 self.on_command(&words);
             }
             Err(denial) => self

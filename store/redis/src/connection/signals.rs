@@ -3,11 +3,12 @@
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt;
+use tinykv_access::Grant;
+use tinykv_process::security::Denial;
 use tokio::time::sleep;
 
 use super::Connection;
 use crate::clients::{MONITOR_INTERVAL, Query, Verb};
-use crate::execute::access;
 
 impl Connection<'_> {
     /// Waits for a signal or for the lines of `MONITOR`.
@@ -38,7 +39,25 @@ impl Connection<'_> {
             self.reading = false;
             self.link.closing.request();
         }
+        self.check_identity();
         true
+    }
+
+    /// Ends the connection if its identity is no longer valid (P7). One that never had an identity
+    /// is left to the timeout for logins.
+    pub(super) fn check_identity(&mut self) {
+        if self.unauthenticated_bytes.is_none()
+            && !self.is_revoked
+            && let Err(denial) = self.caller.check_authenticated()
+        {
+            self.revoke("connect", denial);
+        }
+    }
+
+    /// Records a denial, and ends the connection without further output.
+    pub(super) fn revoke(&mut self, action: &str, denial: Denial) {
+        self.caller.record_denial(action, denial);
+        self.is_revoked = true;
     }
 
     fn poll_monitored(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -53,10 +72,9 @@ impl Connection<'_> {
         });
         let lines = ready!(next.poll_unpin(context));
         self.monitored = None;
-        if access::is_administrator(&self.caller) {
-            self.pipeline.push_answer(lines, None)
-        } else {
-            self.is_revoked = true;
+        match self.caller.check_grant(&Grant::EVERYTHING) {
+            Ok(()) => self.pipeline.push_answer(lines, None),
+            Err(denial) => self.revoke("monitor", denial),
         }
         Poll::Ready(())
     }

@@ -49,7 +49,7 @@ impl Connection<'_> {
 
     /// Moves pushes to the output. A closing connection only completes those that precede a reply.
     pub(super) fn drain_pushes(&mut self) {
-        if self.subscriber.is_subscribed() {
+        if self.subscriber.is_subscribed() && !self.is_revoked {
             self.recheck_grants();
         }
         if self.wants_pushes() && !self.is_revoked {
@@ -83,10 +83,7 @@ impl Connection<'_> {
         });
         match checked {
             Ok(grants) => self.checked_grants = grants,
-            Err(denial) => {
-                self.caller.record_denial("subscribe", denial);
-                self.is_revoked = true;
-            }
+            Err(denial) => self.revoke("subscribe", denial),
         }
     }
 }

@@ -1,0 +1,121 @@
+//! A connection ends once its identity is no longer valid, and only then (P7).
+
+use std::time::Duration;
+
+use tinykv_client::Credentials;
+use tinykv_cluster::Node;
+use tinykv_tls::Stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::{PASSWORD, PATIENCE, Secured};
+
+/// The promise of 5 s, with a margin for a busy machine. Nothing else closes these connections so soon.
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// An open connection, with a request that it can repeat.
+struct Held {
+    stream: Stream,
+    request: String,
+    /// The end of the answer to `request`.
+    answer: &'static str,
+}
+
+impl Held {
+    async fn open(credentials: &Credentials, address: &str, request: String) -> Held {
+        let is_http = request.starts_with("GET");
+        let mut held = Held {
+            stream: credentials.open(address).await.expect("connected"),
+            request,
+            answer: if is_http { "# EOF\n" } else { "+PONG\r\n" },
+        };
+        held.assert_open().await;
+        if !is_http {
+            held.request = "ping\r\n".to_owned();
+        }
+        held
+    }
+
+    async fn send(&mut self, request: &str) {
+        let sent = self.stream.write_all(request.as_bytes()).await;
+        sent.expect("sent");
+        self.stream.flush().await.expect("sent");
+    }
+
+    async fn assert_open(&mut self) {
+        self.send(&self.request.clone()).await;
+        let mut read = Vec::new();
+        while !read.ends_with(self.answer.as_bytes()) {
+            let count = timeout(PATIENCE, self.stream.read_buf(&mut read)).await;
+            assert!(matches!(count, Ok(Ok(1..))), "{}: {count:?}", self.request);
+        }
+    }
+
+    async fn assert_closed(mut self) {
+        let ended = timeout(CLOSE_TIME_MAX, self.stream.read_to_end(&mut Vec::new())).await;
+        assert!(ended.is_ok(), "still open: {}", self.request);
+    }
+}
+
+impl Secured {
+    /// Opens a connection to the Redis port, and one to each gRPC port.
+    async fn hold(&self, user: &str, password: Option<&str>) -> Vec<Held> {
+        let (credentials, login) = match password {
+            Some(password) => (
+                Credentials::password(self.tls(), user, password),
+                format!("auth {user} \"{password}\"\r\n"),
+            ),
+            None => (self.certificate(user), String::new()),
+        };
+        let header = credentials.authorization();
+        let header = header.map_or(String::new(), |it| format!("Authorization: {it}\r\n"));
+        let page = format!("GET /metrics HTTP/1.1\r\nHost: tinykv\r\n{header}\r\n");
+        let mut held = Vec::new();
+        for (address, request) in [
+            (self.cluster.resp()[0].clone(), login + "ping\r\n"),
+            (
+                self.cluster.address(Node::Store(0)).to_string(),
+                page.clone(),
+            ),
+            (self.cluster.address(Node::Placement(0)).to_string(), page),
+        ] {
+            held.push(Held::open(&credentials, &address, request).await);
+        }
+        held
+    }
+}
+
+#[tokio::test]
+async fn a_removed_user_or_secret_loses_its_connections_and_a_kept_one_does_not() {
+    let secured = Secured::running().await;
+    let mut removed = secured.hold("other", Some(PASSWORD)).await;
+    removed.extend(secured.hold("writer", None).await);
+    for waiting in ["blpop b/list 0", "subscribe b/channel", "multi"] {
+        let mut redis = secured.hold("other", Some(PASSWORD)).await.remove(0);
+        redis.send(&format!("{waiting}\r\n")).await;
+        removed.push(redis);
+    }
+    let mut rotated = secured.hold("reader", Some(PASSWORD)).await;
+    let mut bystanders = secured.hold("admin", None).await;
+
+    // The ends of the removed users' connections show that all processes have both changes.
+    secured
+        .done("user password reader --token --keep-old")
+        .await;
+    secured.done("user remove other").await;
+    secured.done("user remove writer").await;
+    for connection in removed {
+        connection.assert_closed().await;
+    }
+    for connection in rotated.iter_mut().chain(&mut bystanders) {
+        connection.assert_open().await;
+    }
+
+    secured.done("user password reader --drop-old").await;
+    for connection in rotated {
+        connection.assert_closed().await;
+    }
+    for connection in &mut bystanders {
+        connection.assert_open().await;
+    }
+}
