@@ -27,6 +27,9 @@ pub struct Vitals {
     pub cpu_us: ::core::option::Option<u64>,
     #[prost(uint64, tag = "8")]
     pub resident_bytes: u64,
+    /// The data directory, if the process has certificates and every account of its host can enter it.
+    #[prost(string, tag = "9")]
+    pub open_data_dir: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

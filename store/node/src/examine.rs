@@ -31,7 +31,10 @@ impl<S: StateMachine> Process for NodeHandle<S> {
         let open_files_max = descriptors::limit()?.rlim_cur;
         let open_files =
             tokio::task::spawn_blocking(|| std::fs::read_dir("/proc/self/fd").map(Iterator::count));
+        let session = request.extensions().get::<Session>();
+        let open_data_dir = session.and_then(|it| it.guard().open_data_dir());
         Ok(Response::new(Vitals {
+            open_data_dir: open_data_dir.unwrap_or_default().display().to_string(),
             version: program::version().to_owned(),
             log_level: logging::update_level(wanted)
                 .map(|it| format!("{it:?}").to_lowercase())

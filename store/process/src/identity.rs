@@ -121,6 +121,7 @@ impl DataDir {
     /// by a newer version or cannot be read or written.
     pub fn open(env: Arc<dyn Env>, path: &Path, role: Role) -> Result<DataDir, Failure> {
         let fail = |error: io::Error| unusable_directory(path, &error);
+        let existed = env.exists(path).map_err(fail)?;
         create_durably(env.as_ref(), path).map_err(fail)?;
         let lock = env.lock_dir(path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Failure::storage(format!(
@@ -132,6 +133,12 @@ impl DataDir {
         })?;
         check_hard_links(env.as_ref(), path)?;
         let found = read_identity(env.as_ref(), path, role)?;
+        if found.is_none() {
+            // A new directory is closed to other accounts (P6). One that the operator has prepared
+            // keeps its group. The owner of a volume may be another account, and `doctor` then warns.
+            let mask = if existed { 0o007 } else { 0o077 };
+            let _may_be_forbidden = env.clear_permissions(path, mask);
+        }
         let (identity, content) = found.unzip();
         let marker = read_marker(env.as_ref(), path).map_err(fail)?;
         let files = MetadataFiles::new(Arc::clone(&env), path);

@@ -74,6 +74,12 @@ pub trait Env: Send + Sync + Debug {
     /// Creates a directory and its parents. An existing directory is not an error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
+    /// Clears the Unix permission bits of `mask` on a directory. The default does nothing, for file
+    /// systems without accounts.
+    fn clear_permissions(&self, _path: &Path, _mask: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Creates a new file for reading and writing. Fails with `AlreadyExists` if the name exists.
     fn create(&self, path: &Path) -> io::Result<FileHandle>;
 

@@ -41,6 +41,12 @@ impl Env for OsEnv {
         fs::create_dir_all(path).map_err(|e| failed_call(Call::CreateDir, path, &e))
     }
 
+    fn clear_permissions(&self, path: &Path, mask: u32) -> io::Result<()> {
+        use std::os::unix::fs::PermissionsExt;
+        let mode = fs::metadata(path)?.permissions().mode();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode & !mask))
+    }
+
     fn create(&self, path: &Path) -> io::Result<FileHandle> {
         open(
             Call::Create,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use prometheus_client::collector::Collector;
@@ -22,6 +24,15 @@ impl Guard {
         if let Some(tls) = &self.tls {
             registry.register_collector(Box::new(ExpiryCollector(tls.clone())));
         }
+    }
+
+    /// Returns the data directory if every account of the host can enter it (P6). Without
+    /// certificates that does not count, because those accounts can also use the ports.
+    pub fn open_data_dir(&self) -> Option<PathBuf> {
+        let saved = self.saved.as_ref().filter(|_| self.has_tls())?;
+        let dir = saved.dir().canonicalize().ok()?;
+        let is_open = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o001 != 0);
+        dir.ancestors().all(is_open).then_some(dir)
     }
 
     /// Returns security warnings, each phrased to follow a subject such as "this process".

@@ -1,6 +1,7 @@
 //! The file `POLICY` in a data directory. A process enforces it if placement is unavailable at
 //! startup.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -34,6 +35,10 @@ impl SavedPolicy {
             has_failed: Mutex::new(false),
         };
         Ok((saved, policy.unwrap_or_default()))
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        self.files.dir()
     }
 
     pub(super) fn revision(&self) -> Option<u64> {

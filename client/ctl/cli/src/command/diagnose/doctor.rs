@@ -76,11 +76,9 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
         .map(Failure::to_string)
         .collect();
     let mut findings = warning_findings("processes", silent, "all answer");
-    findings.extend(
-        process_findings(&answers.into_iter().flatten().collect::<Vec<_>>())
-            .into_iter()
-            .flatten(),
-    );
+    let processes = Vec::from_iter(answers.into_iter().flatten());
+    findings.extend(process_findings(&processes).into_iter().flatten());
+    findings.extend(processes.iter().filter_map(permission_finding));
     findings.extend(cluster_findings(&overview));
     findings.extend(room_findings(&answer.stores));
     findings.extend(network::findings(&overview));
@@ -162,6 +160,13 @@ fn process_findings(all: &[ProcessHealth]) -> Option<[Finding; 4]> {
             "finish the upgrade",
         ),
     ])
+}
+
+fn permission_finding(process: &ProcessHealth) -> Option<Finding> {
+    let (name, dir) = (&process.name, &process.vitals.open_data_dir);
+    let text = format!("every account on the host of {name} can enter its data directory");
+    let remedy = format!("run `chmod o= {dir}` there");
+    (!dir.is_empty()).then(|| new_finding("permissions", false, text, &remedy))
 }
 
 fn cluster_findings(overview: &Overview) -> Vec<Finding> {
