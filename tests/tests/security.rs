@@ -17,6 +17,7 @@ mod redis;
 mod redis_types;
 mod rotation;
 mod rpcs;
+mod secrets;
 mod standby;
 mod strangers;
 mod tikv_rust;

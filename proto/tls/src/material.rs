@@ -156,7 +156,8 @@ pub fn read_private(path: &Path) -> Result<Vec<u8>, TlsError> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        let metadata = path.metadata().map_err(|error| read_error(path, &error))?;
+        let missing = |error| read_error(shown_private_path(path), &error);
+        let metadata = path.metadata().map_err(missing)?;
         if metadata.is_file() && metadata.permissions().mode() & 0o006 != 0 {
             return Err(TlsError::Exposed {
                 path: path.to_owned(),
@@ -164,6 +165,23 @@ pub fn read_private(path: &Path) -> Result<Vec<u8>, TlsError> {
         }
     }
     read(path)
+}
+
+/// Returns the name of a file with a secret, for a message. A name that shows no sign of being one is
+/// replaced, because it may be the secret itself (P6).
+pub fn shown_private_path(path: &Path) -> &Path {
+    const EXTENSIONS: [&str; 5] = ["key", "pem", "token", "password", "txt"];
+    let has_extension = (path.extension()).is_some_and(|it| EXTENSIONS.iter().any(|of| it == *of));
+    // A relative name may have been made absolute.
+    let here = std::env::current_dir().unwrap_or_default();
+    let is_in_directory = path
+        .parent()
+        .is_some_and(|it| it != here && it.parent().is_some() && it.is_dir());
+    if has_extension || is_in_directory || path.exists() {
+        path
+    } else {
+        Path::new("the file of a key or secret (its name is not shown, as it may be the secret)")
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

@@ -37,7 +37,13 @@ pub struct ProfileArgs {
     #[arg(help_heading = "Security")]
     tls_cert: Option<PathBuf>,
     /// Private key of your certificate
-    #[arg(long, value_name = "FILE", env = "TINYKV_TLS_KEY", global = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TINYKV_TLS_KEY",
+        hide_env_values = true,
+        global = true
+    )]
     #[arg(help_heading = "Security")]
     tls_key: Option<PathBuf>,
     /// Log in as this user; the password is read from --password-file, TINYKV_PASSWORD or a prompt

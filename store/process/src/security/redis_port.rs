@@ -118,7 +118,8 @@ pub(super) fn load_password(
         return Ok(None);
     };
     let refuse = |why: &str| {
-        Failure::configuration(format!("--resp-password-file {} {why}", path.display()))
+        let shown = tinykv_tls::shown_private_path(path).display();
+        Failure::configuration(format!("--resp-password-file {shown} {why}"))
     };
     if args.tls_cert.is_some() {
         return Err(refuse(

@@ -1,6 +1,8 @@
 //! Opens S3, Google Cloud Storage and Azure buckets, with credentials from the environment or a
 //! file.
 
+mod secrets;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -61,6 +63,20 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
     Ok(store)
 }
 
+/// Replaces the values of the variables for secrets in a library's or a server's message.
+pub(crate) fn hide_secrets(text: String) -> String {
+    match Variables::read() {
+        Ok(variables) => secrets::hide(&variables.0, text),
+        Err(error) => error.to_string(),
+    }
+}
+
+fn is_cloud_variable(name: &str) -> bool {
+    ["AWS_", "AZURE_", "GOOGLE_"]
+        .iter()
+        .any(|it| name.starts_with(it))
+}
+
 fn build(scheme: &str, url: &str, variables: &Variables) -> Result<Arc<dyn ObjectStore>, Error> {
     #[expect(
         deprecated,
@@ -81,6 +97,7 @@ fn build(scheme: &str, url: &str, variables: &Variables) -> Result<Arc<dyn Objec
     macro_rules! build {
         ($builder:ident, $prefix:literal, $keys:expr) => {{
             variables.require_credentials(url, &$keys)?;
+            secrets::check_files(&variables.0, $prefix)?;
             let build = |client: ClientOptions| {
                 let builder = $builder::new()
                     .with_url(url)
@@ -97,7 +114,7 @@ fn build(scheme: &str, url: &str, variables: &Variables) -> Result<Arc<dyn Objec
                     Ok(_) => Err(Error::Refused(format!(
                         "{url} needs the system's root certificates: install the package ca-certificates"
                     ))),
-                    Err(_) => Err(Error::Refused(format!("{url}: {error}"))),
+                    Err(_) => Err(Error::Refused(format!("{url}: {}", hide_secrets(error.to_string())))),
                 }
             });
             Arc::new(built?)
@@ -164,14 +181,9 @@ impl Variables {
             url.parse::<tonic::transport::Uri>()
                 .is_ok_and(|it| it.scheme().is_some())
         };
-        let is_ours = |name: &str| {
-            ["AWS_", "AZURE_", "GOOGLE_"]
-                .iter()
-                .any(|it| name.starts_with(it))
-        };
         // Reject invalid endpoints and regions here, because they make the library panic when it
         // signs a request.
-        for (name, value) in all.iter_mut().filter(|(name, _)| is_ours(name)) {
+        for (name, value) in all.iter_mut().filter(|(name, _)| is_cloud_variable(name)) {
             *value = value.trim().to_owned();
             if name.contains("_ENDPOINT")
                 && !name.contains("_ENDPOINTS")

@@ -271,6 +271,11 @@ impl Location {
             _ => "the bucket, its endpoint and its quota",
         };
         let (url, cause) = (&self.url, root_cause(error));
+        #[cfg(feature = "cloud")]
+        let cause = match self.dir {
+            Some(_) => cause,
+            None => crate::cloud::hide_secrets(cause),
+        };
         let sentence = format!("cannot {verb} {url}/{name} ({cause}): check {remedy}");
         // The library retries temporary errors but has no error type for exhausted retries, so
         // match the message.
