@@ -2,6 +2,7 @@
 //! `/pd/api/v1/regions`.
 
 mod dashboard;
+mod prefixes;
 mod regions;
 
 use std::sync::Arc;
@@ -176,6 +177,7 @@ impl Collector for Metrics {
             .lock()
             .delays(&state, view, time_ms, now);
         encode_collection(&mut encoder, state.history().safe_point, delays)?;
+        prefixes::encode(&mut encoder, view, now)?;
         encode_network(&mut encoder, view, settings)
     }
 }

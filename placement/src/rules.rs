@@ -3,7 +3,8 @@
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, PlacementRuleStatus};
 
-use crate::convert::rules::rule_from_proto;
+use crate::convert::rules::{rule_from_proto, usage_from_proto};
+use crate::view::Usage;
 
 /// A rule with its inherited parts, and how far it is met.
 #[derive(Clone, Debug, Serialize)]
@@ -27,6 +28,8 @@ pub struct RuleSummary {
     pub is_possible: bool,
     /// `met`, or a clause that describes the difference.
     pub state: String,
+    /// The use of its keys, once it is known.
+    pub usage: Option<Usage>,
 }
 
 impl RuleSummary {
@@ -58,6 +61,7 @@ impl RuleSummary {
             is_met: difference.is_none(),
             is_possible: status.obstacle.is_empty(),
             state: difference.unwrap_or_else(|| "met".to_owned()),
+            usage: status.usage.map(usage_from_proto),
         }
     }
 }

@@ -18,6 +18,7 @@ mod starvation;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub use stores::{
     CpuStats, FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats,
     StoreView,
 };
+pub use usage::Usage;
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.

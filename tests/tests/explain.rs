@@ -9,6 +9,7 @@ mod outages;
 mod reasons;
 mod rules;
 mod transcript;
+mod usage;
 mod watch;
 
 use std::time::Duration;

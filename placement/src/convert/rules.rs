@@ -4,6 +4,7 @@ use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::{self, change_rule_request::Change};
 
 use crate::state::{Command, PlacementRule};
+use crate::view::Usage;
 
 /// Converts a rule from its message.
 pub fn rule_from_proto(rule: placement::PlacementRule) -> PlacementRule {
@@ -22,6 +23,26 @@ pub fn rule_to_proto(rule: &PlacementRule) -> placement::PlacementRule {
         replicas: rule.replicas.unwrap_or(0),
         leaders: labels_to_proto(rule.leaders.iter()),
         required: labels_to_proto(rule.required.iter()),
+    }
+}
+
+pub(crate) fn usage_from_proto(usage: placement::PrefixUsage) -> Usage {
+    Usage {
+        regions: usage.regions,
+        size_bytes: usage.size_bytes,
+        keys: usage.keys,
+        read_bytes_per_second: usage.read_bytes_per_second,
+        written_bytes_per_second: usage.written_bytes_per_second,
+    }
+}
+
+pub(crate) fn usage_to_proto(usage: Usage) -> placement::PrefixUsage {
+    placement::PrefixUsage {
+        regions: usage.regions,
+        size_bytes: usage.size_bytes,
+        keys: usage.keys,
+        read_bytes_per_second: usage.read_bytes_per_second,
+        written_bytes_per_second: usage.written_bytes_per_second,
     }
 }
 

@@ -7,7 +7,7 @@ use tinykv_proto::placement::{ChangeRuleRequest, ChangeRuleResponse, PlacementRu
 use tonic::Status;
 
 use super::{Service, refusal_header};
-use crate::convert::rules::{rule_command, rule_to_proto};
+use crate::convert::rules::{rule_command, rule_to_proto, usage_to_proto};
 use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{PlacementRule, State};
 use crate::view::Purpose;
@@ -31,7 +31,7 @@ impl Service {
     }
 }
 
-/// Returns how far each rule is met.
+/// Returns how far each rule is met, and the use of its keys.
 pub(super) fn statuses(
     state: &State,
     view: &ClusterModel,
@@ -39,7 +39,7 @@ pub(super) fn statuses(
 ) -> Vec<PlacementRuleStatus> {
     let cluster = Cluster::new(view, state.settings(), now);
     let (mut statuses, mut pending) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    for rule in view.rules.resolved() {
+    for (rule, usage) in view.usage_by_rule(now) {
         let bounds = rule.ranges().into_iter().flatten();
         let unsplit = bounds.filter_map(|bound| {
             view.regions
@@ -57,6 +57,7 @@ pub(super) fn statuses(
             regions_pending: unsplit,
             leaders_elsewhere: 0,
             obstacle: state.rule_obstacle(rule).unwrap_or_default(),
+            usage: usage.map(usage_to_proto),
         };
         statuses.insert(&rule.prefix, status);
     }

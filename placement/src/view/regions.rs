@@ -30,6 +30,8 @@ pub struct RegionView {
     pub down: BTreeMap<PeerId, Duration>,
     /// The size and traffic from the last heartbeat.
     pub stats: RegionStats,
+    /// Whether `stats` were measured for the region's present range.
+    pub has_current_stats: bool,
     /// The read and write rates.
     pub flow: Flow,
 }
@@ -102,6 +104,7 @@ impl RegionView {
             pending: BTreeSet::new(),
             down: BTreeMap::new(),
             stats: RegionStats::default(),
+            has_current_stats: false,
             flow: Flow::default(),
         }
     }
@@ -120,8 +123,10 @@ impl RegionView {
         self.leader = Some(report.leader);
         self.heard_at = Some(now);
         // The reported description is already in the routes, unless a newer one has superseded it.
-        if !report.region.epoch.is_behind(self.region.epoch) {
-            self.region = report.region;
+        if report.region.epoch.is_behind(self.region.epoch) {
+            self.has_current_stats = self.has_range_of(&report.region);
+        } else {
+            (self.region, self.has_current_stats) = (report.region, true);
         }
         self.pending = report.pending;
         self.down = report.down;
@@ -130,6 +135,10 @@ impl RegionView {
             self.flow.record(counted, now);
         }
         Ok(())
+    }
+
+    fn has_range_of(&self, region: &Region) -> bool {
+        self.region.start == region.start && self.region.end == region.end
     }
 
     /// Rejects a report from an earlier term, or from a different leader in the same term. R1
@@ -156,6 +165,7 @@ impl RegionView {
             self.split_at = Some(now);
             self.flow.on_split();
         }
+        self.has_current_stats &= self.has_range_of(region);
         self.region = region.clone();
         // The index by store would no longer find this leader when its stream ends.
         self.leader = self.leader.filter(|it| region.peer_on(it.store).is_some());

@@ -1302,6 +1302,23 @@ pub struct PlacementRuleStatus {
     /// The reason why the cluster's stores cannot meet the rule; empty if they can.
     #[prost(string, tag = "5")]
     pub obstacle: ::prost::alloc::string::String,
+    /// Absent until the rule's splits are done and all its regions have reported to this leader.
+    #[prost(message, optional, tag = "6")]
+    pub usage: ::core::option::Option<PrefixUsage>,
+}
+/// The use of a prefix, including that of longer prefixes. Sizes are estimates for one replica.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixUsage {
+    #[prost(uint64, tag = "1")]
+    pub regions: u64,
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub read_bytes_per_second: u64,
+    #[prost(uint64, tag = "5")]
+    pub written_bytes_per_second: u64,
 }
 /// Sets or removes a placement rule.
 #[derive(Clone, PartialEq, ::prost::Message)]
