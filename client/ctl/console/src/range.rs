@@ -25,6 +25,11 @@ impl Range {
         Some((self.from.as_deref()?, self.to.is_some()))
     }
 
+    /// Returns the text of the end key, or else of the start key.
+    pub fn last_text(&self) -> Option<&str> {
+        self.to.as_deref().or(self.from.as_deref())
+    }
+
     /// Returns the start key and the exclusive end key. An empty end key means unbounded.
     pub fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
         let parse = |text: &Option<String>| -> Result<Bytes, Failure> {

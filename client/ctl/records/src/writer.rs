@@ -27,6 +27,17 @@ pub struct FileFormat {
 }
 
 impl FileFormat {
+    /// Returns whether a word ends like the name of a data file, so that it was probably not meant as a key.
+    pub fn is_file_name(word: &str) -> bool {
+        const OTHER_EXTENSIONS: [&str; 14] = [
+            "bak", "backup", "csv", "dump", "gz", "gzip", "json", "jsonl", "ndjson", "out", "tsv",
+            "txt", "zst", "zstd",
+        ];
+        let extension = word.rsplit_once('.').map_or("", |(_, it)| it);
+        let mut known = OTHER_EXTENSIONS.iter().chain(&UNSUPPORTED_EXTENSIONS);
+        known.any(|it| extension.eq_ignore_ascii_case(it))
+    }
+
     /// Chooses the format from the file's extensions (case-insensitive) and `--records`.
     ///
     /// # Errors

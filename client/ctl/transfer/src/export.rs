@@ -15,7 +15,7 @@ mod redis;
 mod sink;
 mod stopped;
 
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::PathBuf;
 
 use futures::future::LocalBoxFuture;
@@ -27,7 +27,7 @@ use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output::{self, Output};
 use tinykv_console::progress::{Progress, TransferStats};
 use tinykv_console::range::Range;
-use tinykv_records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer};
+use tinykv_records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer, text};
 use tinykv_types::portable::Chunk;
 
 use super::redis::address::{Address, RedisArgs};
@@ -126,7 +126,15 @@ impl Export {
 
     async fn execute(self, global: &Global) -> Result<(), Failure> {
         let Some((address, range)) = self.redis_destination(global)? else {
-            return self.write_file(global).await;
+            return match self.mistaken_file() {
+                // No program reads a terminal, so none can depend on this.
+                Some(advice) if io::stdout().is_terminal() => Err(Failure::Refused(advice)),
+                advice => {
+                    let written = self.write_file(global).await;
+                    advice.inspect(|it| output::print_note(it));
+                    written
+                }
+            };
         };
         if self.kind.txn || self.data_dir.is_some() || self.records.is_some() {
             return Err(Failure::Refused(
@@ -138,6 +146,21 @@ impl Export {
             server.check_empty().map_err(|it| address.attribute(it))?;
         }
         Box::pin(server.copy(global, range, &self.kind)).await
+    }
+
+    /// Returns advice if the last key looks like a file's name, which is where `import` takes its file.
+    fn mistaken_file(&self) -> Option<String> {
+        let key = self.range.last_text().filter(|_| self.file.is_none())?;
+        let is_path = ["./", "../", "~/", "/tmp/"]
+            .iter()
+            .any(|it| key.starts_with(it));
+        (is_path || FileFormat::is_file_name(key)).then(|| {
+            let key = text::shell_quote(key);
+            format!(
+                "{key} is taken for a key: write a file with `--file {key}`, or confirm the key with \
+                 `--file -`"
+            )
+        })
     }
 
     /// Returns the server and the range, if the file or the start key is a URL of Redis.
