@@ -29,6 +29,23 @@ impl FromStr for RegionRef {
 }
 
 impl RegionRef {
+    /// Like [`RegionRef::from_str`], but refuses the id 0, which requests use for "none".
+    pub(crate) fn parse_nonzero(text: &str) -> Result<RegionRef, String> {
+        match text.parse() {
+            Ok(RegionRef::Id(0)) | Err(_) => Err("give a region's id, or a key in it".to_owned()),
+            Ok(region) => Ok(region),
+        }
+    }
+
+    /// Returns the ids of regions, in the same order.
+    pub(crate) async fn ids(all: &[RegionRef], global: &Global) -> Result<Vec<u64>, Failure> {
+        let mut ids = Vec::with_capacity(all.len());
+        for region in all {
+            ids.push(region.id(global).await?);
+        }
+        Ok(ids)
+    }
+
     /// Returns the region's id.
     pub(crate) async fn id(&self, global: &Global) -> Result<u64, Failure> {
         match self {

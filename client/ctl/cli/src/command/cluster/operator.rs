@@ -7,6 +7,7 @@ use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
 use tinykv_proto::placement::{CancelOperatorRequest, ListOperatorsRequest};
 
+use crate::region_ref::RegionRef;
 use crate::status::Operator;
 
 #[derive(Debug, Subcommand)]
@@ -22,9 +23,9 @@ pub(crate) enum OperatorCommand {
         /// Operator id
         #[arg(value_name = "OPERATOR", required_unless_present = "region")]
         id: Option<u64>,
-        /// Cancel the operator of this region
-        #[arg(long, value_name = "ID", conflicts_with = "id")]
-        region: Option<u64>,
+        /// Cancel the operator of this region, by id or by a key in it
+        #[arg(long, value_name = "REGION", conflicts_with = "id")]
+        region: Option<RegionRef>,
     },
 }
 
@@ -40,9 +41,13 @@ impl OperatorCommand {
                 print(global.output(), &list(&link, request).await?);
             }
             OperatorCommand::Cancel { id, region } => {
+                let region_id = match region {
+                    Some(region) => region.id(global).await?,
+                    None => 0,
+                };
                 let request = CancelOperatorRequest {
                     operator_id: id.unwrap_or_default(),
-                    region_id: region.unwrap_or_default(),
+                    region_id,
                     ..CancelOperatorRequest::default()
                 };
                 let cancelled = cancel(&link, request).await?;

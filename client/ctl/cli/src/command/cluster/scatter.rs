@@ -9,6 +9,7 @@ use tinykv_proto::placement::ScatterRequest;
 use tokio::time::Instant;
 
 use super::wait::{Stage, poll_until_done};
+use crate::region_ref::RegionRef;
 
 /// Flags of `region scatter`.
 #[derive(Clone, Debug, clap::Args)]
@@ -24,9 +25,9 @@ pub(crate) struct Scatter {
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct RegionSelector {
-    /// Region ids
-    #[arg(value_name = "REGION", value_parser = clap::value_parser!(u64).range(1..))]
-    ids: Vec<u64>,
+    /// Region ids, or keys in the regions
+    #[arg(value_name = "REGION", value_parser = RegionRef::parse_nonzero)]
+    ids: Vec<RegionRef>,
     /// All regions
     #[arg(long)]
     all: bool,
@@ -46,7 +47,7 @@ struct Progress {
 impl Scatter {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let began = Instant::now();
-        let ids = &self.which.ids;
+        let ids = &RegionRef::ids(&self.which.ids, global).await?;
         let mut progress = request_scatter(global, ids, true, Duration::ZERO).await?;
         if self.wait {
             let look = async || request_scatter(global, ids, false, began.elapsed()).await;

@@ -24,6 +24,7 @@ use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Status};
 
+use crate::region_ref::RegionRef;
 use crate::status::overview_with_regions;
 use verdict::Verdict;
 
@@ -42,13 +43,13 @@ Stores compute the checksum of every replica at the same index of the region's l
 reads and writes continue. --timeout is the time for one region [default: 120]. Exit codes: 0 all \
 replicas are equal; 1 some differ or could not be checked; 2 unreachable.")]
 pub(crate) struct Check {
-    /// Region ids [default: all regions]
+    /// Region ids, or keys in the regions [default: all regions]
     #[arg(
         value_name = "REGION",
-        value_parser = clap::value_parser!(u64).range(1..),
+        value_parser = RegionRef::parse_nonzero,
         conflicts_with_all = ["all", "from", "to"]
     )]
-    ids: Vec<u64>,
+    ids: Vec<RegionRef>,
     /// Check all regions
     #[arg(long, conflicts_with_all = ["from", "to"])]
     all: bool,
@@ -90,7 +91,8 @@ impl Check {
     ) -> Result<(), Failure> {
         let link = global.link();
         if !self.ids.is_empty() {
-            for (id, start) in start_keys(&link, &self.ids).await? {
+            let ids = RegionRef::ids(&self.ids, global).await?;
+            for (id, start) in start_keys(&link, &ids).await? {
                 found.push(check(global, &link, &start, Some(id)).await?.0);
             }
             return Ok(());
