@@ -2,6 +2,7 @@
 //! processes.
 
 mod advice;
+mod arguments;
 mod calls;
 mod dashboard;
 mod mistakes;

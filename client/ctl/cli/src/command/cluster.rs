@@ -17,5 +17,6 @@ pub(crate) mod region;
 pub(crate) mod rule;
 pub(crate) mod scatter;
 pub(crate) mod simulate;
+mod split;
 pub(crate) mod store;
 pub(crate) mod wait;

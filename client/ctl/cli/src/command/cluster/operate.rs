@@ -1,4 +1,4 @@
-//! `region split | merge | transfer-leader | add-peer | remove-peer | move`: requests region
+//! `region merge | transfer-leader | add-peer | remove-peer | move`: requests region
 //! changes from the placement driver.
 //!
 //! The placement driver turns each request into an operator with a list of steps. Without `--wait`,
@@ -8,19 +8,17 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::placement::{CallError, Link};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output;
-use tinykv_keys::RoutingKey;
 use tinykv_placement::view::StoreState;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{
     AddOperatorRequest, AddPeerOn, ListOperatorsRequest, MergeInto, MovePeer, RemovePeerFrom,
-    SplitAtKeys, TransferLeaderTo,
+    TransferLeaderTo,
 };
 use tokio::time::{Instant, sleep};
 
@@ -56,27 +54,10 @@ pub(crate) struct RegionSelector {
 pub(crate) struct WaitArgs {
     /// Wait until the operator finishes and show its steps, up to --timeout
     #[arg(long)]
-    wait: bool,
+    pub(super) wait: bool,
     /// Only show the steps
     #[arg(long)]
-    dry_run: bool,
-}
-
-/// Flags of `region split`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-The region keeps its id and the keys below the first KEY. Without --region, the region that holds the \
-first KEY is split. With --region and without KEY, the region is split in the middle.")]
-pub(crate) struct Split {
-    /// First key of each new region, in ascending order, in the format of --format; each affected
-    /// region is split by a separate operator
-    #[arg(value_name = "KEY", required_unless_present = "region")]
-    keys: Vec<String>,
-    /// Region to split
-    #[arg(long, value_name = "ID")]
-    region: Option<u64>,
-    #[command(flatten)]
-    waiting: WaitArgs,
+    pub(super) dry_run: bool,
 }
 
 /// Flags of `region merge`.
@@ -140,45 +121,6 @@ struct OperatorResult<'a> {
     operator: &'a Operator,
     /// The region's resulting state or, after a split, all resulting regions.
     regions: &'a [Region],
-}
-
-impl Split {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let keys = self
-            .keys
-            .iter()
-            .map(|text| {
-                let key = global.parse_key(text)?;
-                Ok(Bytes::copy_from_slice(
-                    RoutingKey::cut_before_raw(&key).as_bytes(),
-                ))
-            })
-            .collect::<Result<Vec<Bytes>, Failure>>()?;
-        let groups = if self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
-            group_by_region(global, &keys).await?
-        } else {
-            // The placement driver rejects an invalid request with an explanation.
-            vec![keys]
-        };
-        for keys in groups {
-            let request = AddOperatorRequest {
-                region_id: self.region.unwrap_or_default(),
-                key: keys.first().cloned().unwrap_or_default(),
-                action: Some(Action::Split(SplitAtKeys { keys })),
-                ..AddOperatorRequest::default()
-            };
-            submit(global, request, self.waiting).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Groups ascending keys by the region that contains them.
-async fn group_by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
-    let regions = overview_with_regions(&global.link()).await?.region_list;
-    let position = |key: &Bytes| regions.partition_point(|region| region.start <= *key);
-    let groups = keys.chunk_by(|one, next| position(one) == position(next));
-    Ok(groups.map(<[Bytes]>::to_vec).collect())
 }
 
 impl Merge {
@@ -250,7 +192,7 @@ impl RegionSelector {
 }
 
 /// Submits an operator request and, with `--wait`, waits for the operator to finish.
-async fn submit(
+pub(super) async fn submit(
     global: &Global,
     request: AddOperatorRequest,
     waiting: WaitArgs,
@@ -258,18 +200,50 @@ async fn submit(
     if waiting.dry_run {
         return forecast(global, Change::Operator(request)).await;
     }
+    let begun = start(global, &request).await?;
+    report(global, &request, begun, waiting).await
+}
+
+/// Starts an operator, once the region has no other.
+pub(super) async fn start(
+    global: &Global,
+    request: &AddOperatorRequest,
+) -> Result<Operator, Failure> {
     let link = global.link();
     let until = Instant::now() + BUSY_WAIT_MAX;
-    let answer = loop {
+    loop {
         match link.call_until_answered(request.clone()).await {
             Err(CallError::Refused {
                 kind: ErrorType::DuplicatedEntry,
                 ..
             }) if Instant::now() < until => sleep(POLL_INTERVAL).await,
-            answer => break answer?,
+            answer => return Ok(Operator::of(&answer?.operator.unwrap_or_default())),
         }
-    };
-    let begun = Operator::of(&answer.operator.unwrap_or_default());
+    }
+}
+
+/// Waits for an operator to finish, and fails unless it has succeeded.
+pub(super) async fn wait_for_success(
+    global: &Global,
+    begun: Operator,
+) -> Result<Operator, Failure> {
+    let ended = wait_for_operator(&global.link(), begun, global.timeout).await?;
+    if ended.state != "success" {
+        return Err(Failure::Refused(format!(
+            "operator {} ({} of region {}) ended with {}: {}",
+            ended.id, ended.kind, ended.region_id, ended.state, ended.outcome
+        )));
+    }
+    Ok(ended)
+}
+
+/// Prints that an operator has started or, with `--wait`, its result.
+pub(super) async fn report(
+    global: &Global,
+    request: &AddOperatorRequest,
+    begun: Operator,
+    waiting: WaitArgs,
+) -> Result<(), Failure> {
     if !waiting.wait {
         let sentence = format!(
             "operator {} has started: {} of region {}; see `operator list`",
@@ -278,19 +252,13 @@ async fn submit(
         global.show(&begun, &sentence);
         return Ok(());
     }
-    let ended = wait_for_operator(&link, begun, global.timeout).await?;
-    if ended.state != "success" {
-        return Err(Failure::Refused(format!(
-            "operator {} ({} of region {}) ended with {}: {}",
-            ended.id, ended.kind, ended.region_id, ended.state, ended.outcome
-        )));
-    }
+    let ended = wait_for_success(global, begun).await?;
     let (id, parts) = match &request.action {
         Some(Action::Split(split)) => (ended.region_id, split.keys.len().max(1) + 1),
         Some(Action::Merge(merge)) => (merge.target_region_id, 1),
         _ => (ended.region_id, 1),
     };
-    let regions = resulting_regions(&link, id, parts).await?;
+    let regions = resulting_regions(&global.link(), id, parts).await?;
     let sentence = describe_result(&ended, &request.action, &regions);
     let done = OperatorResult {
         operator: &ended,

@@ -28,8 +28,8 @@ pub(crate) enum RegionCommand {
         /// Key, in the format of --format
         key: String,
     },
-    /// Split a region at the given keys, or in the middle
-    Split(operate::Split),
+    /// Split regions at a list of keys, or one region in the middle
+    Split(super::split::Split),
     /// Merge a region into an adjacent one
     Merge(operate::Merge),
     /// Transfer leadership of a region to another peer

@@ -1,0 +1,80 @@
+//! Reads a list of keys, one on each line, as `scan --keys-only` prints them.
+
+use std::io::Read;
+
+use super::encoding::DetectedEncoding;
+use super::text::Format;
+use super::{Decompressed, Lookahead, Problem};
+
+/// Maximum size of a list, after decompression.
+const LIST_BYTES_MAX: usize = 64 << 20;
+
+/// Reads all keys of a list in UTF-8 or UTF-16, which may be compressed. Empty lines are skipped.
+///
+/// # Errors
+/// The input cannot be read, is too long, or has a line that is not a key in `format`.
+pub fn read_keys(
+    input: impl Read + Send + 'static,
+    format: Format,
+) -> Result<Vec<Vec<u8>>, Problem> {
+    let mut bytes = Vec::new();
+    let input = Decompressed::open(input, Lookahead::Whole)?.into_read();
+    let read = input
+        .take(LIST_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes);
+    read.map_err(|error| Problem::from_read_error(1, &error))?;
+    if bytes.len() > LIST_BYTES_MAX {
+        let what = format!("the list has more than {LIST_BYTES_MAX} bytes");
+        return Err(Problem::at(1, None, what));
+    }
+    let detected = DetectedEncoding::detect(&bytes);
+    let (text, has_errors) =
+        (detected.encoding).decode_without_bom_handling(&bytes[detected.length..]);
+    let text = text.replace("\r\n", "\n");
+    let lines = (1..).zip(text.split(['\n', '\r']));
+    let parse = |(number, line): (u64, &str)| {
+        let key = if has_errors && line.contains(char::REPLACEMENT_CHARACTER) {
+            Err(r"not UTF-8: convert the file, or write such bytes as \xNN".to_owned())
+        } else if line.contains('\t') {
+            Err(r"a line has one key and no value: write a tab in a key as \t".to_owned())
+        } else {
+            format.parse(line)
+        };
+        key.map_err(|what| Problem::at(number, None, what))
+    };
+    lines.filter(|it| !it.1.is_empty()).map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Cursor;
+
+    use super::*;
+
+    fn read(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+        read_keys(Cursor::new(bytes.to_vec()), Format::Escaped).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn a_list_is_read_as_editors_and_shells_save_it() {
+        let utf16 = "\u{feff}é b\r\na\\xff\r\n".encode_utf16();
+        for file in [
+            "é b\na\\xff".into(),
+            "\u{feff}é b\r\n\r\na\\xff\r\n".into(),
+            "é b\ra\\xff\r".into(),
+            Vec::from_iter(utf16.flat_map(u16::to_le_bytes)),
+        ] {
+            assert_eq!(read(&file), Ok(vec!["é b".into(), b"a\xff".to_vec()]));
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_not_a_key_is_named() {
+        for file in [&b"a\n\nb\tvalue\n"[..], b"a\r\nb\r\n\xe9\r\n", b"a\nb\n\\q"] {
+            assert!(
+                read(file).is_err_and(|it| it.contains("line 3")),
+                "{file:?}"
+            );
+        }
+    }
+}
