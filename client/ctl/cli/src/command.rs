@@ -158,7 +158,7 @@ enum Command {
 }
 
 impl Cli {
-    /// Parses a command line. If that fails, tries to translate it as a PD-style command.
+    /// Parses a command line. If that fails, tries to translate it as an alias.
     pub(crate) fn read(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         let parse = |arguments: &[OsString]| {
             Cli::from_arg_matches(&examples::command().try_get_matches_from(arguments)?)

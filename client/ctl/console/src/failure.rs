@@ -87,7 +87,7 @@ impl From<CallError> for Failure {
                 Failure::Unreachable(format!("{error}; see `operator list`"))
             }
             CallError::NoLeader { .. } => Failure::Unreachable(format!(
-                "{WITHOUT_PLACEMENT}: {error}\nstart a majority of its members and check their addresses, or see `tinykv-ctl member rebuild --help` if they are lost"
+                "{WITHOUT_PLACEMENT}: {error}\nstart a majority of its members (all of them at its first start) and check their addresses, or see `tinykv-ctl member rebuild --help` if they are lost"
             )),
             CallError::NoAnswer { .. } => Failure::Unreachable(error.to_string()),
             CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {

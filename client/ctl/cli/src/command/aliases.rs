@@ -1,15 +1,29 @@
-//! Aliases that translate commands familiar to TiKV operators into `tinykv-ctl` commands.
+//! Aliases: the synonyms of verbs, the commands of `pd-ctl`, and the forms that users infer from other
+//! commands of `tinykv-ctl`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use clap::CommandFactory;
+use clap::{Command, CommandFactory};
 
 use super::Cli;
 
+/// Verbs, each with further words that mean it below a noun that has no verb of that name. An earlier
+/// row takes precedence.
+const SYNONYMS: [(&str, &[&str]); 8] = [
+    ("remove", &["delete", "del", "rm"]),
+    ("delete", &["remove", "del", "rm"]),
+    ("del", &["remove", "delete", "rm"]),
+    ("add", &["create"]),
+    ("create", &["add"]),
+    ("status", &["show"]),
+    ("list", &["ls", "show", "status"]),
+    ("show", &["list", "ls"]),
+];
+
 /// Pairs of an alias and its translation. `#…` matches a number and `$…` matches any word. Flags
 /// may follow an alias.
-const ALIASES: [(&str, &str); 27] = [
+const ALIASES: [(&str, &str); 40] = [
     ("health", "status"),
     ("region #r", "region show #r"),
     ("region key $k", "region find $k"),
@@ -55,9 +69,38 @@ const ALIASES: [(&str, &str); 27] = [
     ("hot write", "region hot --write"),
     ("member leader show", "member list"),
     ("member", "member list"),
+    ("store show $s", "explain store $s"),
+    ("store status $s", "explain store $s"),
+    ("operator show #r", "explain operator #r"),
+    ("backup status", "backup schedule"),
+    ("backup restore $u", "restore $u"),
+    ("archive restore $u", "restore $u"),
+    ("rule add", "rule set"),
+    ("config get", "config show"),
+    // `get`, `del` and `watch` take the key first.
+    ("scan $k --prefix", "scan --prefix $k"),
+    ("txn scan $k --prefix", "txn scan --prefix $k"),
+    ("count $k --prefix", "count --prefix $k"),
+    ("checksum $k --prefix", "checksum --prefix $k"),
+    ("export $k --prefix", "export --prefix $k"),
 ];
 
-/// Translates a PD-style command line. Returns `None` if no alias matches.
+/// Adds the hidden synonyms of a noun's verbs.
+pub(super) fn with_synonyms(mut noun: Command) -> Command {
+    for (verb, synonyms) in SYNONYMS {
+        if noun.get_subcommands().any(|it| it.get_name() == verb) {
+            let is_free = |word: &&&str| noun.find_subcommand(word).is_none();
+            let free = Vec::from_iter(synonyms.iter().filter(is_free).copied());
+            noun = noun.mut_subcommands(|it| match it.get_name() == verb {
+                true => it.aliases(free.clone()),
+                false => it,
+            });
+        }
+    }
+    noun
+}
+
+/// Translates a command line. Returns `None` if no alias matches.
 pub(super) fn translate(arguments: &[OsString]) -> Option<Vec<OsString>> {
     let ((program, rest), command) = (arguments.split_first()?, Cli::command());
     let (mut globals, mut words, mut rest) =
@@ -92,7 +135,7 @@ fn rewrite<'a>(words: &[&'a str], theirs: &str, ours: &'a str) -> Option<Vec<&'a
     let typed: BTreeMap<&str, &str> = theirs.split(' ').zip(words.iter().copied()).collect();
     let fits = typed.iter().all(|(pattern, word)| match &pattern[..1] {
         "#" => word.parse::<u64>().is_ok(),
-        "$" => true,
+        "$" => !word.starts_with("--"),
         _ => pattern == word,
     });
     let ours = ours
@@ -110,8 +153,11 @@ mod tests {
     fn each_alias_parses_as_its_native_command() {
         let read = |line: &str| {
             let line = format!("ctl -u host:1 {line} --format=raw")
+                .replace("rule add", "rule add --cluster")
+                .replace("rule set", "rule set --cluster")
                 .replace("#r", "7")
                 .replace("#s", "8")
+                .replace("$s", "8")
                 .replace("#t", "9");
             format!(
                 "{:?}",
@@ -120,6 +166,17 @@ mod tests {
         };
         for (theirs, ours) in ALIASES {
             assert_eq!(read(theirs), read(ours));
+        }
+    }
+
+    #[test]
+    fn every_noun_takes_every_word_for_removing_and_listing() {
+        for noun in super::super::examples::command().get_subcommands() {
+            for words in [&["remove", "delete", "del", "rm"][..], &["list", "ls"]] {
+                let verbs = words.iter().map(|it| noun.find_subcommand(it));
+                let verbs = Vec::from_iter(verbs.map(|it| it.map(Command::get_name)));
+                assert!(verbs.iter().all(|it| *it == verbs[0]), "{noun}: {verbs:?}");
+            }
         }
     }
 }

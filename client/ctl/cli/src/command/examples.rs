@@ -10,6 +10,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 /// Returns the command-line definition, with examples added to the help.
 pub(super) fn command() -> Command {
     super::help::with_grouped_help(super::help::with_brief_globals(Cli::command()))
+        .mut_subcommands(super::aliases::with_synonyms)
         .mut_subcommands(|command| with_examples(command, ""))
 }
 

@@ -1,9 +1,11 @@
 //! The grouped list of commands in `--help`, and hints for words that other tools use.
 
+use std::error::Error;
 use std::fmt::Write;
+use std::num::{IntErrorKind, ParseIntError};
 
 use clap::Command;
-use clap::error::ContextKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{CommandFactory, Subcommand};
 
 use super::keys::update::Update;
@@ -51,6 +53,51 @@ const HINTS: [(&str, &str); 9] = [
     ("ping", "`tinykv-ctl status`"),
     ("info", "`tinykv-ctl status`"),
     ("dbsize", "`tinykv-ctl count`"),
+];
+
+/// Verbs that a noun lacks, each with the command that does the job.
+const VERB_HINTS: [(&str, &str, &str); 9] = [
+    (
+        "standby",
+        "switch-over",
+        "`tinykv-ctl archive switch-over` at the primary, then `tinykv-ctl standby promote` here",
+    ),
+    (
+        "archive",
+        "promote",
+        "`tinykv-ctl standby promote` at the standby",
+    ),
+    ("standby", "start", "`tinykv-ctl standby follow URL`"),
+    (
+        "standby",
+        "stop",
+        "`tinykv-ctl standby promote`, which makes this cluster serve clients",
+    ),
+    (
+        "archive",
+        "cancel remove delete del rm",
+        "`tinykv-ctl archive stop`",
+    ),
+    (
+        "store",
+        "remove delete del rm",
+        "`tinykv-ctl store drain STORE`",
+    ),
+    (
+        "store",
+        "add create",
+        "`tinykv-store --placement HOST:PORT`: a store joins when it starts",
+    ),
+    (
+        "operator",
+        "stop remove delete del rm",
+        "`tinykv-ctl operator cancel OPERATOR`",
+    ),
+    (
+        "region",
+        "remove delete del rm",
+        "`tinykv-ctl region merge` to remove a boundary, or `tinykv-ctl del --prefix` to remove keys",
+    ),
 ];
 
 /// Returns the names of a group's commands.
@@ -106,9 +153,12 @@ pub(super) fn with_brief_globals(command: Command) -> Command {
     })
 }
 
-/// Returns a hint if the command line was rejected for using another tool's command or flag, or a
-/// verb without its noun.
+/// Returns a hint if the command line was rejected for using another tool's command or flag, a verb
+/// without its noun or with another, or a word in place of a number.
 pub(crate) fn hint(error: &clap::Error) -> Option<String> {
+    if let Some(hint) = number_hint(error) {
+        return Some(hint);
+    }
     let kinds = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg];
     let word = kinds
         .into_iter()
@@ -119,10 +169,20 @@ pub(crate) fn hint(error: &clap::Error) -> Option<String> {
         .get_subcommands()
         .filter(|it| it.find_subcommand(&word).is_some());
     let nouns = Vec::from_iter(nouns.map(|it| format!("`tinykv-ctl {} {word}`", it.get_name())));
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string);
+    let noun = usage.as_deref().and_then(|it| it.split_whitespace().nth(2));
+    let is_meant = |(of, verbs, _): &&(&str, &str, &str)| {
+        noun == Some(of) && verbs.split(' ').any(|it| it == word)
+    };
+    if let Some((noun, _, instead)) = VERB_HINTS.iter().find(is_meant)
+        && error.kind() == ErrorKind::InvalidSubcommand
+    {
+        return Some(format!(
+            "tinykv-ctl: there is no `{noun} {word}`; use {instead}"
+        ));
+    }
     // Below a noun, clap's own list of that noun's verbs is the better hint.
-    let is_first_word = error
-        .get(ContextKind::Usage)
-        .is_some_and(|it| it.to_string().split_whitespace().nth(2) == Some("[OPTIONS]"));
+    let is_first_word = noun == Some("[OPTIONS]");
     let instead = match HINTS
         .iter()
         .find(|(foreign, _)| word.eq_ignore_ascii_case(foreign))
@@ -132,6 +192,16 @@ pub(crate) fn hint(error: &clap::Error) -> Option<String> {
         None => return None,
     };
     Some(format!("tinykv-ctl: there is no `{word}`; use {instead}"))
+}
+
+/// Replaces the standard library's "invalid digit found in string".
+fn number_hint(error: &clap::Error) -> Option<String> {
+    let cause = error.source()?.downcast_ref::<ParseIntError>()?;
+    let value = error.get(ContextKind::InvalidValue)?;
+    let argument = error.get(ContextKind::InvalidArg)?;
+    (*cause.kind() == IntErrorKind::InvalidDigit).then(|| {
+        format!("tinykv-ctl: {argument} takes a whole number, and `{value}` is not one; see --help")
+    })
 }
 
 #[cfg(test)]
@@ -153,6 +223,33 @@ mod tests {
     }
 
     #[test]
+    fn no_argument_answers_a_word_with_an_invalid_digit() {
+        let mut commands = vec![(vec!["tinykv-ctl".to_owned()], Cli::command())];
+        while let Some((path, command)) = commands.pop() {
+            let flags = command.get_arguments().filter_map(|it| it.get_long());
+            let positionals =
+                (1..=command.get_positionals().count()).map(|it| vec!["word"; it].join(" "));
+            for arguments in flags.map(|it| format!("--{it} word")).chain(positionals) {
+                let words = path.iter().map(String::as_str).chain(arguments.split(' '));
+                let Err(error) = Cli::read(&Vec::from_iter(words.map(Into::into))) else {
+                    continue;
+                };
+                let shown = hint(&error).unwrap_or_else(|| error.to_string());
+                assert!(
+                    !shown.contains("invalid digit"),
+                    "{path:?} {arguments}: {shown}"
+                );
+            }
+            for it in command.get_subcommands() {
+                commands.push((
+                    [&path[..], &[it.get_name().to_owned()]].concat(),
+                    it.clone(),
+                ));
+            }
+        }
+    }
+
+    #[test]
     fn commands_and_flags_of_other_tools_get_a_hint() {
         for (line, expected) in [
             ("--endpoints=a:1 get k", "-u HOST:PORT"),
@@ -164,6 +261,9 @@ mod tests {
             ("split greeting", "`tinykv-ctl region split`"),
             ("move greeting", "`tinykv-ctl region move`"),
             ("drain 1", "`tinykv-ctl store drain`"),
+            ("standby switch-over", "`tinykv-ctl archive switch-over`"),
+            ("store remove 1", "`tinykv-ctl store drain STORE`"),
+            ("scan --limit ten", "--limit <N> takes a whole number"),
         ] {
             let words = ["tinykv-ctl"].into_iter().chain(line.split(' '));
             let error = Cli::read(&words.map(Into::into).collect::<Vec<_>>()).expect_err(line);

@@ -42,7 +42,7 @@ pub(crate) enum ArchiveCommand {
         /// The archive
         url: String,
     },
-    /// Refuse all clients, archive the last writes, and become a standby
+    /// Refuse all clients, archive the last writes, and become a standby; `standby promote` at the other site follows
     SwitchOver {
         /// Confirm that this cluster stops serving
         #[arg(long)]

@@ -39,6 +39,7 @@ pub(crate) enum BackupCommand {
         ids: Vec<String>,
     },
     /// Delete all but the newest backups, and the files that no remaining backup references
+    #[command(visible_alias = "prune")]
     Keep {
         #[command(flatten)]
         removing: RemoveArgs,

@@ -30,7 +30,8 @@ pub(crate) enum StandbyCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Replay the rest of the archive, apply its users and settings, stop the old primary, and serve clients
+    /// Replay the rest of the archive, apply its users and settings, stop the old primary, and serve clients;
+    /// a planned move begins with `archive switch-over` at the primary
     Promote(Promote),
     /// Cancel a promotion that is still pending
     Cancel,

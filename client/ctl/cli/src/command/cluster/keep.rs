@@ -20,7 +20,7 @@ pub(crate) struct Keep {
     #[arg(value_name = "PREFIX")]
     prefix: Option<String>,
     /// Allow splits within the prefix again
-    #[arg(long, requires = "prefix")]
+    #[arg(long, aliases = ["off", "remove"], requires = "prefix")]
     end: bool,
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct GrantArgs {
     #[arg(long, value_name = "NAME", requires = "level")]
     keyspace: Option<String>,
     /// Apply to the keys of this Redis database, 1 to 15; combine with --prefix for a subset
-    #[arg(long, value_name = "N", requires = "level", conflicts_with_all = ["keyspace", "cluster"], value_parser = database)]
+    #[arg(long, alias = "db", value_name = "N", requires = "level", conflicts_with_all = ["keyspace", "cluster"], value_parser = database)]
     redis_db: Option<Database>,
     /// Apply to all keys; with admin, also to the cluster itself
     #[arg(long, requires = "level", conflicts_with_all = ["prefix", "keyspace"])]

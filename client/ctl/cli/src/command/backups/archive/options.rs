@@ -13,7 +13,7 @@ const KEEP_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// Keep at least this much history, such as 36h or 30d [default: as before, at first 7d]
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url")]
+    #[arg(long, visible_alias = "keep-for", value_name = "TIME", value_parser = humantime::parse_duration, requires = "url")]
     keep: Option<Duration>,
     /// Include users with their password hashes, roles, and whether authentication is enabled
     /// [default: as before, at first included]

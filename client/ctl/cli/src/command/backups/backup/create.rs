@@ -49,7 +49,7 @@ pub(crate) struct Schedule {
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "url", group = "change")]
     every: Option<Duration>,
     /// Number of backups to keep at the location [default: all]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "url")]
+    #[arg(long, visible_alias = "keep-last", value_name = "N", value_parser = parse_count, requires = "url")]
     keep: Option<u32>,
     /// Capture the raw keys at a single point in time, as in `backup create`
     #[arg(long, requires = "url")]
@@ -57,8 +57,13 @@ pub(crate) struct Schedule {
     #[command(flatten)]
     parts: Parts,
     /// Turn off the schedule
-    #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment", "with_users", "with_settings"])]
+    #[arg(long, aliases = ["end", "remove"], group = "change", conflicts_with_all = ["keep", "one_moment", "with_users", "with_settings"])]
     off: bool,
+}
+
+fn parse_count(text: &str) -> Result<u32, &'static str> {
+    let count = text.parse().ok().filter(|it| *it > 0);
+    count.ok_or("give a number of backups, such as 7; only an archive is kept for a time")
 }
 
 impl Create {

@@ -16,7 +16,7 @@ pub(super) struct Gc {
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, requires = "hold")]
     time: Option<Duration>,
     /// Release a hold before it expires
-    #[arg(long, value_name = "NAME", conflicts_with = "hold")]
+    #[arg(long, aliases = ["end", "remove"], value_name = "NAME", conflicts_with = "hold")]
     release: Option<String>,
 }
 
