@@ -17,6 +17,7 @@
 //! * [`feeds`]: the summary of change feeds.
 //! * [`integrity`]: the summary of the searches for damage.
 //! * [`rules`]: the summary of placement rules.
+//! * [`key_spaces`]: the names of regions' bounds.
 //! * `monitor`: samples of the last hour.
 //!
 //! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
@@ -48,6 +49,7 @@ pub mod deadlocks;
 pub mod feeds;
 pub mod ids;
 pub mod integrity;
+pub mod key_spaces;
 pub mod machine;
 mod members;
 pub mod membership;
