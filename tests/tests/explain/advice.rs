@@ -108,9 +108,9 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
             == 400
     })
     .await;
-    let table = cluster.ctl_ok(&["region", "list", "-o", "table"]);
+    let table = cluster.ctl_ok(&["region", "list", "--all", "-o", "table"]);
     assert!(
-        table.contains(r" r\x00\x00\x01 ") && !table.contains('<'),
+        table.contains(" <keys after r> ") && !table.contains("<txn>") && !table.contains('\\'),
         "{table}"
     );
 

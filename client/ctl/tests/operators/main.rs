@@ -2,6 +2,7 @@
 //! which the second is the leader.
 
 mod check;
+mod regions;
 mod stores;
 
 use std::collections::BTreeMap;

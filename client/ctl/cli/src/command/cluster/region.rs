@@ -5,11 +5,12 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
 use tinykv_keys::Bounds;
+use tinykv_placement::key_spaces::{BoundName, is_built_in, name_bounds};
 use tinykv_records::text;
 
 use super::{keep, operate, scatter};
 use crate::region_ref::RegionRef;
-use crate::status::{Region, overview_with_regions};
+use crate::status::{Overview, Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
 #[derive(Debug, Subcommand)]
@@ -62,6 +63,9 @@ pub(crate) struct List {
     /// List only regions that are degraded, unavailable or moving
     #[arg(long)]
     incomplete: bool,
+    /// Also list the empty built-in regions, as JSON and the filters do
+    #[arg(long)]
+    all: bool,
     /// Maximum number of regions
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -135,9 +139,14 @@ impl List {
             None => None,
         };
         let (from, to) = (parse(self.from)?, parse(self.to)?);
-        let overview = overview_with_regions(&global.link()).await?;
+        let mut overview = overview_with_regions(&global.link()).await?;
         overview.warn_before(global.output());
-        let mut regions = overview.region_list;
+        let is_filtered = from.is_some() || to.is_some() || store.is_some() || self.incomplete;
+        let folds = global.output() == Output::Table && !self.all && !is_filtered;
+        let mut regions = std::mem::take(&mut overview.region_list);
+        let total = regions.len();
+        regions.retain(|region| !(folds && is_idle(region, &overview)));
+        let folded = total - regions.len();
         regions.retain(|region| {
             from.as_ref().is_none_or(|from| ends_after(region, from))
                 && to.as_ref().is_none_or(|to| starts_before(region, to))
@@ -146,8 +155,25 @@ impl List {
         regions.retain(|region| !(self.incomplete && region.complete && region.cause.is_empty()));
         regions.truncate(self.limit.unwrap_or(usize::MAX));
         print(global.output(), &regions);
+        if folded > 0 {
+            let count = output::format_count(folded as u64, "empty built-in region");
+            output::print_note(&format!("not shown: {count}; --all lists every region"));
+        }
         Ok(())
     }
+}
+
+/// Returns whether a region is built in, empty and without a problem.
+fn is_idle(region: &Region, overview: &Overview) -> bool {
+    (region.approximate_size, region.approximate_keys) == (0, 0)
+        && is_built_in(&region.start, &region.end)
+        && region.complete
+        && region.state == "healthy"
+        && overview
+            .operators
+            .iter()
+            .all(|it| it.region_id != region.id)
+        && !overview.integrity.different_regions.contains(&region.id)
 }
 
 /// The fixed cost of serving a key, expressed in bytes. The placement driver uses the same weight.
@@ -170,10 +196,11 @@ impl Hot {
             "keys/s",
         ];
         output::list(global.output(), &regions, &header, |region| {
+            let [from, to] = format_bounds(region);
             vec![
                 region.id.to_string(),
-                text::format_bound(&region.start),
-                text::format_bound(&region.end),
+                from,
+                to,
                 region.peers_line(),
                 output::format_size(region.read_bytes_per_s),
                 region.read_keys_per_s.to_string(),
@@ -208,15 +235,28 @@ fn starts_before(region: &Region, key: &[u8]) -> bool {
     region.start.as_ref() < key
 }
 
+/// Formats a region's start and end, with their key spaces in words.
+fn format_bounds(region: &Region) -> [String; 2] {
+    let [start, end] = name_bounds(&region.start, &region.end);
+    [(start, &region.start), (end, &region.end)].map(|(name, bound)| match name {
+        None => text::format_bound(bound),
+        Some(BoundName { space, key }) if key.is_empty() => format!("<{space}>"),
+        Some(BoundName { space, key }) => {
+            format!("<{space}> {}", text::truncate_key(&text::escaped(&key)))
+        }
+    })
+}
+
 fn print(output: Output, regions: &[Region]) {
     let header = [
         "region", "from", "to", "stores", "epoch", "size", "keys", "state",
     ];
     output::list(output, regions, &header, |region| {
+        let [from, to] = format_bounds(region);
         vec![
             region.id.to_string(),
-            text::format_bound(&region.start),
-            text::format_bound(&region.end),
+            from,
+            to,
             region.peers_line(),
             format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
             output::format_size(region.approximate_size),
