@@ -1,6 +1,6 @@
 // The charts of latency and throughput, and the heat map. All have the same axis of time.
 
-import { clock, key, latency, number } from "./text.js";
+import { bound as boundText, clock, latency, number } from "./text.js";
 
 export const SAMPLE_MS = 5000;
 const HEAT = [[27, 23, 64], [106, 35, 130], [200, 67, 107], [249, 142, 60], [252, 243, 168]];
@@ -115,10 +115,12 @@ export function drawHeat(canvas, view, kind, chosen) {
   for (const { band, box } of cells.toSorted((one, other) => one.band[kind] - other.band[kind])) {
     if (band[kind] > 0) fill(glow(band[kind] / brightest), ...box);
   }
+  const names = new Map(bands.flatMap((band) => (band.names ? [[band.end, band.names[1]]] : [])));
+  for (const band of bands.filter((it) => it.names)) names.set(band.start, band.names[0]);
   let free = 0;
   for (const bound of bounds.slice(0, -1)) {
     if (y.get(bound) < free || y.get(bound) > bottom - 10) continue;
-    label(key(bound) || "first key", y.get(bound) + 6);
+    label(boundText(bound, names.get(bound)) || "first key", y.get(bound) + 6);
     fill(colour("quiet"), left - 4, y.get(bound), 4, 1);
     free = y.get(bound) + 22;
   }

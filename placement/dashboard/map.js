@@ -1,16 +1,19 @@
 // The map of regions on stores, and the details of the selected region or store.
 
+import { formatSelection, parseSelection } from "./selection.js";
+
 /**
  * @typedef {{replicas: number, leaders: number, faulty: number, arriving: number, leaving: number}} Cell
- * @typedef {{start: string, end: string, bytes: number}} KeyRange
+ * @typedef {{space: string, key: string}} Name
+ * @typedef {{start: string, end: string, names?: (Name | null)[], bytes: number}} KeyRange
  * @typedef {KeyRange & {region: number, regions: number, degraded: number, unavailable: number,
- *   is_selected: boolean, cells: Record<number, Cell | undefined>}} Column
+ *   window?: number[], is_unused?: boolean, is_selected: boolean, cells: Record<number, Cell | undefined>}} Column
  * @typedef {{id: number, notes: string[], events: {text: string, state: string, age_ms: number}[]}} Details
- * @typedef {{first: number, count: number, total: number, columns: Column[], store: Details | null,
+ * @typedef {{first: number, count: number, total: number, idle?: number, columns: Column[], store: Details | null,
  *   region: (Details & KeyRange & {keys: number}) | null}} RegionMap
  * @typedef {{id: number, address: string, state: string, regions: number, leaders: number}} Store
  * @typedef {{map?: RegionMap, stores: Store[], network: {stores: {id: number, zone: string | null}[]}}} State
- * @typedef {{window?: number[], key?: number[], region?: number, store?: number}} Selection
+ * @typedef {import("./selection.js").Selection} Selection
  * @typedef {object} Page The page's functions for elements and text.
  * @property {(id: string) => HTMLElement} byId
  * @property {(name: string, className: string, ...children: (Node | string)[]) => HTMLElement} tag
@@ -20,6 +23,7 @@
  * @property {(value: number, noun: string) => string} count
  * @property {(ms: number) => string} duration
  * @property {(hex: string) => string} key
+ * @property {(hex: string, name?: Name | null) => string} bound
  */
 
 const COLUMN_PX_MIN = 46;
@@ -54,9 +58,20 @@ function appearance(cell, column) {
   return cell.leaders ? ["leader", "★"] : ["replica", ""];
 }
 
+/**
+ * Leaves out the middle of a long key, because its end distinguishes it from its neighbours.
+ * @param {string} text
+ */
+function shorten(text) {
+  const all = [...text];
+  return (all.length > 13 ? [...all.slice(0, 4), "…", ...all.slice(-8)] : all).join("");
+}
+
 export class MapView {
   /** @type {Selection} */
   #selection = {};
+  /** Whether the selection is new, and gets the focus when it is first shown. */
+  #wantsFocus = false;
   #page;
   #input;
 
@@ -67,8 +82,10 @@ export class MapView {
   constructor(page, onChange) {
     this.#page = page;
     this.#input = /** @type {HTMLInputElement} */ (page.byId("find"));
+    this.#restore();
     let [timer, requested] = [0, this.query()];
     const refresh = () => {
+      this.#save();
       if (requested === this.query()) return;
       requested = this.query();
       onChange();
@@ -78,51 +95,116 @@ export class MapView {
       timer = window.setTimeout(refresh, TYPING_PAUSE_MS);
     };
     this.#input.addEventListener("input", () => {
-      this.#selection = this.#input.value ? { key: parseKey(this.#input.value) } : {};
+      this.#selection = { key: this.#input.value || undefined, unfolded: this.#selection.unfolded };
       refreshSoon();
     });
     page.byId("regions").addEventListener("click", ({ target }) => {
       const selection = /** @type {Element} */ (target).closest("[data-selects]")?.getAttribute("data-selects");
       if (!selection) return;
-      [this.#selection, this.#input.value] = [JSON.parse(selection), ""];
+      [this.#selection, this.#input.value] = [{ ...JSON.parse(selection), unfolded: this.#selection.unfolded }, ""];
+      this.#wantsFocus = true;
+      refresh();
+    });
+    page.byId("fold").addEventListener("click", () => {
+      this.#selection.unfolded = !this.#selection.unfolded || undefined;
+      refresh();
+    });
+    addEventListener("popstate", () => {
+      this.#restore();
       refresh();
     });
     addEventListener("resize", refreshSoon);
   }
 
+  /** The id of the selected store. */
+  get store() {
+    return this.#selection.store;
+  }
+
   /** Returns the request for the part of the map that fits. */
   query() {
     const columns = Math.max(8, Math.floor(this.#width() / COLUMN_PX_MIN));
-    return JSON.stringify({ columns, ...this.#selection });
+    const { key } = this.#selection;
+    return JSON.stringify({ columns, ...this.#selection, key: key && parseKey(key) });
   }
 
   /** @param {State} state */
   show({ map, stores, network }) {
-    const { byId, tag, update, count, number } = this.#page;
+    const { byId, tag, update } = this.#page;
     byId("regions").hidden = !map;
     if (!map) return;
+    const focused = document.activeElement?.getAttribute("data-item");
     const window = map.count < map.total ? [map.first, map.count] : undefined;
-    const shared = map.columns[0]?.regions ?? 1;
-    const part = window ? `${number(map.first + 1)} to ${number(map.first + map.count)} of ` : "";
-    byId("extent").textContent = `${part}${count(map.total, "region")} on ${count(stores.length, "store")}`;
-    byId("zoom").textContent = shared > 1 ? `A column has up to ${number(shared)} regions; click to zoom in. Numbers are replicas, and bars their leaders.` : "Click a region or a store.";
-    byId("whole").hidden = !window;
+    this.#summary(map, stores);
 
+    // A leader of an older release folds nothing, and gives no windows.
     const selections = map.columns.map((it, at) =>
-      it.regions > 1 ? { window: [map.first + at * shared, it.regions] } : { window, region: it.region });
+      it.regions > 1 ? { window: it.window ?? [map.first + at * map.columns[0].regions, it.regions] } : { window, region: it.region });
     const zones = new Map(network.stores.map((it) => [it.id, it.zone ?? ""]));
     const rows = [...new Set(zones.values())].sort().flatMap((zone, _, all) => [
       ...(all.length > 1 ? [tag("tr", "", tag("th", "zone", zone || "no zone"))] : []),
       ...stores.filter((it) => zones.get(it.id) === zone).map((store) => {
         const name = tag("button", "", tag("b", `state ${store.state === "up" ? "" : store.state === "offline" ? "warn" : "bad"}`, `Store ${store.id}`), tag("span", "quiet", store.address));
         const cells = map.columns.map((column, at) => this.#selects(this.#cell(column, store), selections[at]));
-        return tag("tr", "", tag("th", "", this.#selects(name, { window, store: store.id })), ...cells);
+        return tag("tr", "", this.#header(this.#selects(name, { window, store: store.id }), `store ${store.id}`, store.id === map.store?.id), ...cells);
       }),
     ]);
-    const heads = map.columns.map((column, at) => tag("th", column.is_selected ? "selected" : "", this.#selects(this.#head(column), selections[at])));
+    const heads = map.columns.map((column, at) => {
+      const header = this.#header(this.#selects(this.#head(column), selections[at]), `region ${column.region}`, column.is_selected);
+      header.classList.toggle("unused", column.is_unused === true);
+      return header;
+    });
     byId("map").className = this.#width() < LEVEL_KEY_PX_MIN * map.columns.length ? "narrow" : "";
     update(byId("map"), [tag("tr", "keys", tag("th", "quiet", "from key"), ...heads), ...rows, this.#sizes(map.columns)]);
     update(byId("details"), this.#details(map, stores));
+    this.#keepFocus(focused);
+  }
+
+  /** Takes the selection from the URL. */
+  #restore() {
+    this.#selection = parseSelection(location.hash);
+    this.#input.value = this.#selection.key ?? "";
+    this.#wantsFocus = true;
+  }
+
+  /** Puts a changed selection into the URL. */
+  #save() {
+    const [saved, fragment] = [parseSelection(location.hash), formatSelection(this.#selection)];
+    if (fragment === formatSelection(saved)) return;
+    // Back skips the beginnings of a typed key.
+    const isTyping = saved.key && this.#selection.key && saved.unfolded === this.#selection.unfolded;
+    history[isTyping ? "replaceState" : "pushState"](null, "", location.pathname + fragment);
+  }
+
+  /**
+   * Gives the focus back to a button that a refresh has replaced or moved. If the button is gone,
+   * the selection or the first column gets it.
+   * @param {string | null | undefined} focused The `data-item` that had the focus before the refresh.
+   */
+  #keepFocus(focused) {
+    /** @type {(selector: string) => HTMLElement | null} */
+    const find = (selector) => this.#page.byId("regions").querySelector(selector);
+    const selected = find(".selected button");
+    const takesFocus = this.#wantsFocus && (focused || document.activeElement === document.body);
+    this.#wantsFocus = false;
+    const previous = focused ? (find(`[data-item="${focused}"]:not([hidden])`) ?? selected ?? find(".keys button")) : null;
+    ((takesFocus && selected) || previous)?.focus({ preventScroll: true });
+  }
+
+  /**
+   * Shows the lines above and below the map.
+   * @param {RegionMap} map
+   * @param {Store[]} stores
+   */
+  #summary(map, stores) {
+    const { byId, count, number } = this.#page;
+    const shared = map.columns[0]?.regions ?? 1;
+    const part = map.count < map.total ? `${number(map.first + 1)} to ${number(map.first + map.count)} of ` : "";
+    byId("extent").textContent = `${part}${count(map.total, "region")} on ${count(stores.length, "store")}`;
+    byId("zoom").textContent = shared > 1 ? `A column has up to ${number(shared)} regions; click to zoom in. Numbers are replicas, and bars their leaders.` : "Click a region or a store.";
+    byId("whole").hidden = !part;
+    byId("fold").hidden = !map.idle;
+    byId("fold").textContent = `${this.#selection.unfolded ? "Hide" : "Show"} ${count(map.idle ?? 0, "empty built-in region")}`;
   }
 
   #width() {
@@ -138,19 +220,31 @@ export class MapView {
     return element;
   }
 
+  /**
+   * Returns the header cell of a column or a row.
+   * @param {HTMLElement} button
+   * @param {string} item Identifies the button across refreshes.
+   * @param {boolean} isSelected
+   */
+  #header(button, item, isSelected) {
+    button.dataset.item = item;
+    if (isSelected) button.setAttribute("aria-current", "true");
+    return this.#page.tag("th", isSelected ? "selected" : "", button);
+  }
+
   /** @param {KeyRange} range */
-  #describe({ start, end, bytes }) {
-    const { key } = this.#page;
-    return `from ${key(start) || "the first key"} to ${key(end) || "the last"}, ${this.#page.bytes(bytes)}`;
+  #describe({ start, end, names, bytes }) {
+    const { bound } = this.#page;
+    return `from ${bound(start, names?.[0]) || "the first key"} to ${bound(end, names?.[1]) || "the last"}, ${this.#page.bytes(bytes)}`;
   }
 
   /** @param {Column} column */
   #head(column) {
     const { tag, key, count } = this.#page;
     const health = column.unavailable ? "unavailable" : column.degraded ? "degraded" : "healthy";
-    // The end of a key tells it from its neighbours, so the middle is left out.
-    const all = [...(key(column.start) || "first")];
-    const head = tag("button", health, tag("bdi", "", (all.length > 13 ? [...all.slice(0, 4), "…", ...all.slice(-8)] : all).join("")));
+    const start = column.names?.[0];
+    const label = start ? [tag("small", start.key && "brief", start.space), shorten(key(start.key))] : [shorten(key(column.start) || "first")];
+    const head = tag("button", health, tag("bdi", "", ...label));
     const name = column.regions > 1 ? `${count(column.regions, "region")}, ${column.unavailable || column.degraded || "all"}` : `Region ${column.region},`;
     head.title = `${name} ${health}, ${this.#describe(column)}`;
     return head;
@@ -184,9 +278,10 @@ export class MapView {
   #details({ region, store }, stores) {
     const { tag, count, duration, key } = this.#page;
     const details = region ?? store;
+    if (!details && this.store) return [tag("p", "", "There is no such store.")];
     if (!details) return this.#selection.key || this.#selection.region ? [tag("p", "", "There is no such region.")] : [];
     const { id, notes, events } = details;
-    const typed = key((this.#selection.key ?? []).map((it) => it.toString(16).padStart(2, "0")).join(""));
+    const typed = key(parseKey(this.#selection.key ?? "").map((it) => it.toString(16).padStart(2, "0")).join(""));
     const at = region && typed && typed !== key(region.start) ? `${typed.startsWith("-") ? "-- " : ""}${shellQuote(typed)}` : `--region ${id}`;
     const held = stores.find((it) => it.id === id);
     const [title, facts, commands] = region

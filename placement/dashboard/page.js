@@ -2,7 +2,8 @@
 
 import { SAMPLE_MS, drawHeat, drawLatency, drawRates } from "./charts.js";
 import { MapView } from "./map.js";
-import { bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
+import { StoreCharts } from "./store.js";
+import { bound, bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
 
 const DAY_MS = 86_400_000;
 const OPERATORS_MAX = 8;
@@ -135,7 +136,17 @@ function showRules({ rules = [] }) {
   }));
 }
 
-function showNetwork({ network }) {
+/**
+ * Returns the state of a store that does not run, to be shown in place of its outdated lag.
+ * @param {{id: number, state: string}[]} stores
+ * @param {number} id
+ */
+function silentState(stores, id) {
+  const state = stores.find((it) => it.id === id)?.state;
+  return ["up", "offline"].includes(state) ? undefined : tag("span", "state bad", `${state ?? "gone"}, lag unknown`);
+}
+
+function showNetwork({ network, stores }) {
   if (!network) return;
   const broken = network.stores.reduce((sum, store) => sum + store.broken_links.length, 0);
   if (broken) say("connected", `No: ${count(broken, "broken link")}`, "answer warn");
@@ -148,12 +159,12 @@ function showNetwork({ network }) {
       ...Object.entries(store.round_trips_us).map(([id, us]) => `${latency(us)} to ${id}`),
       store.elections === null ? "no report" : count(store.elections, "election"),
     ];
-    const lag = tag("span", `state ${store.lag_bytes ? "warn" : "good"}`, `lag ${bytes(store.lag_bytes)}`);
+    const lag = silentState(stores, store.id) ?? tag("span", `state ${store.lag_bytes ? "warn" : "good"}`, `lag ${bytes(store.lag_bytes)}`);
     return tag("li", "", bar([tag("b", "", `Store ${store.id} `), store.zone ?? ""], lag), tag("p", "quiet", links.join(" · ")));
   })]);
 }
 
-function showFeeds({ feeds }) {
+function showFeeds({ feeds, stores }) {
   byId("feeds").hidden = !feeds;
   if (!feeds) return;
   const lag = ({ lag_ms }) => (lag_ms < 1000 ? `${lag_ms} ms` : duration(lag_ms));
@@ -171,7 +182,7 @@ function showFeeds({ feeds }) {
     const regions = `${store.regions === 1 ? "region" : "regions"} ${store.region_ids.join(", ")}${more > 0 ? ` and ${number(more)} more` : ""}`;
     const held = store.regions ? `${bytes(store.journal_bytes)} in ${regions} · oldest record ${duration(store.oldest_ms)}` : "no journal";
     const name = [tag("b", "", `Store ${store.id} `), count(store.watchers, "watcher")];
-    return tag("li", "", bar(name, tag("span", `state ${mood(store)}`, `lag ${lag(store)}`)), tag("p", "quiet", held));
+    return tag("li", "", bar(name, silentState(stores, store.id) ?? tag("span", `state ${mood(store)}`, `lag ${lag(store)}`)), tag("p", "quiet", held));
   }));
 }
 
@@ -199,13 +210,14 @@ function showCharts() {
     ["errors/s", number(at?.failed_per_s ?? 0), "bad"],
   ]);
   drawRates(byId("rates"), view);
+  storeCharts.show(view);
   const heat = drawHeat(byId("heat"), view, kind, chosen);
   [cells, shown] = [heat.cells, heat.cells.find((cell) => cell.band === chosen)];
   say("brightest", `${number(heat.brightest)} keys/s`);
   byId("cell").ariaLive = pinned ? "polite" : "off";
   figures("cell", !shown ? [["traffic", "none in this time"]] : [
     [`prefix at ${clock(shown.sample.at_ms)}`, prefix(chosen)],
-    ["keys", `${key(chosen.start) || "first"} to ${key(chosen.end) || "last"}`],
+    ["keys", `${bound(chosen.start, chosen.names?.[0]) || "first"} to ${bound(chosen.end, chosen.names?.[1]) || "last"}`],
     [chosen.regions > 1 ? `busiest of ${chosen.regions} regions` : "region", chosen.region],
     ["leader", `store ${chosen.leader}`],
     ["reads/s", number(chosen.reads)],
@@ -240,13 +252,17 @@ function showOutage(verdict) {
   document.querySelector("main").className = "outdated";
 }
 
-const map = new MapView({ byId, tag, update, bytes, count, duration, key, number }, connect);
+const page = { byId, tag, update, figures, bound, bytes, count, duration, key, latency, number, drawLatency, drawRates };
+const map = new MapView(page, connect);
+const storeCharts = new StoreCharts(page);
 let events, silence;
 
 function connect() {
   clearTimeout(silence);
   events?.close();
-  events = new EventSource(`dashboard/events?after=${samples.at(-1)?.at_ms ?? 0}&map=${encodeURIComponent(map.query())}`);
+  // A store's samples come with the cluster's, so its charts need those of the period again.
+  const after = Math.max(0, (samples.at(-1)?.at_ms ?? 0) - (map.store ? choice("minutes") * 60_000 : 0));
+  events = new EventSource(`dashboard/events?after=${after}&map=${encodeURIComponent(map.query())}`);
   const reconnect = () => {
     clearTimeout(silence);
     events.close();
@@ -261,13 +277,14 @@ function connect() {
   events.onerror = reconnect;
   on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader"));
   on("message", (state) => {
-    samples = [...samples, ...state.samples].slice(-3_600_000 / SAMPLE_MS);
+    const known = samples.at(-1)?.at_ms ?? 0;
+    samples = [...samples, ...state.samples.filter((it) => it.at_ms > known)].slice(-3_600_000 / SAMPLE_MS);
     say("live", "live", "state good");
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
     for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
     map.show(state);
-    if (state.samples.length) showCharts();
+    if (storeCharts.record(state) || state.samples.length) showCharts();
   });
 }
 
@@ -277,6 +294,7 @@ byId("heat").addEventListener("click", ({ offsetX, offsetY }) => {
   showCharts();
 });
 addEventListener("change", showCharts);
+addEventListener("change", ({ target }) => target.name === "minutes" && map.store && connect());
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", showCharts);
 new ResizeObserver(showCharts).observe(byId("heat"));
 connect();

@@ -22,8 +22,16 @@ export function key(hex) {
   });
 }
 
+/**
+ * Returns a region's bound, with its key space in words if placement has named it.
+ * @param {string} hex
+ * @param {{space: string, key: string} | null} [name]
+ */
+export const bound = (hex, name) => (name ? `‹${name.space}› ${key(name.key)}`.trimEnd() : key(hex));
+
 // The beginning that all keys of a band share, or else its first key.
-export function prefix({ start, end }) {
+export function prefix({ start, end, names }) {
+  if (names?.[0]) return `from ${bound(start, names[0])}`;
   let shared = 0;
   while (shared < start.length && start.slice(shared, shared + 2) === end.slice(shared, shared + 2)) shared += 2;
   return shared ? `${key(start.slice(0, shared))}…` : `from ${key(start) || "the first key"}`;

@@ -46,13 +46,53 @@ pub(crate) struct Sample {
     calls_per_s: f64,
     p50_us: Option<u64>,
     p99_us: Option<u64>,
-    reads: CallStats,
-    writes: CallStats,
-    failed_per_s: f64,
+    #[serde(flatten)]
+    calls: Calls,
+    /// The calls of each store that has answered.
+    #[serde(skip)]
+    store_calls: Vec<(StoreId, Calls)>,
     leader_changes: usize,
     bands: Vec<bands::Band>,
     #[serde(skip)]
     free_bytes: BTreeMap<StoreId, u64>,
+}
+
+/// One store's part of a [`Sample`].
+#[derive(Debug, Serialize)]
+pub(crate) struct StoreSample<'a> {
+    at_ms: u64,
+    #[serde(flatten)]
+    calls: &'a Calls,
+}
+
+impl Sample {
+    /// Returns a store's part, unless the store has not answered.
+    pub(crate) fn of_store(&self, store: StoreId) -> Option<StoreSample<'_>> {
+        let (_, calls) = self.store_calls.iter().find(|(id, _)| *id == store)?;
+        let at_ms = self.at_ms;
+        Some(StoreSample { at_ms, calls })
+    }
+}
+
+/// The calls that one or more stores have served.
+#[derive(Debug, Serialize)]
+struct Calls {
+    reads: CallStats,
+    writes: CallStats,
+    failed_per_s: f64,
+}
+
+impl Calls {
+    fn aggregate(answers: &[(StoreId, SampleResponse)]) -> Calls {
+        Calls {
+            reads: CallStats::aggregate(answers, |it| it.reads),
+            writes: CallStats::aggregate(answers, |it| it.calls.saturating_sub(it.reads)),
+            failed_per_s: answers
+                .iter()
+                .map(|(_, it)| rate(it.failed_calls, it))
+                .sum(),
+        }
+    }
 }
 
 /// The rate and the latencies of one kind of call.
@@ -104,12 +144,11 @@ impl Monitor {
             calls_per_s: all.per_s,
             p50_us: all.p50_us,
             p99_us: all.p99_us,
-            reads: CallStats::aggregate(answers, |it| it.reads),
-            writes: CallStats::aggregate(answers, |it| it.calls.saturating_sub(it.reads)),
-            failed_per_s: answers
-                .iter()
-                .map(|(_, it)| rate(it.failed_calls, it))
-                .sum(),
+            calls: Calls::aggregate(answers),
+            store_calls: answers
+                .chunks(1)
+                .map(|answer| (answer[0].0, Calls::aggregate(answer)))
+                .collect(),
             leader_changes: led
                 .filter(|(id, store)| {
                     self.leaders

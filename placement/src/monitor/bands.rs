@@ -10,6 +10,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::rate;
+use crate::key_spaces::{BoundName, name_bounds};
 use crate::view::ClusterView;
 
 pub(super) const BANDS_MAX: usize = 48;
@@ -22,6 +23,9 @@ const KEY_BYTES_MAX: usize = 64;
 pub(super) struct Band {
     start: String,
     end: String,
+    /// The names of the bounds, if either has one. Few bands do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    names: Option<Box<[Option<BoundName>; 2]>>,
     regions: usize,
     /// Keys per second.
     reads: f32,
@@ -63,9 +67,12 @@ pub(super) fn from_samples(view: &ClusterView, answers: &[(StoreId, SampleRespon
                 .iter()
                 .max_by_key(|it| it.1.keys_read + it.1.keys_written)?;
             let regions = all.chunks(width).nth(position / width)?;
+            let (start, end) = (&regions.first()?.start, &regions.last()?.end);
+            let names = name_bounds(start, end);
             Some(Band {
-                start: hex(&regions.first()?.start),
-                end: hex(&regions.last()?.end),
+                start: hex(start),
+                end: hex(end),
+                names: (names != [None, None]).then(|| Box::new(names)),
                 regions: regions.len(),
                 reads: band
                     .iter()

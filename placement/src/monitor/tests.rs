@@ -45,11 +45,35 @@ fn bands_preserve_the_total_load_and_the_hottest_region() {
         ..
     } = &monitor.samples[0];
     assert_eq!((*p50_us, *p99_us), (Some(100), Some(200)));
-    let Sample { reads, writes, .. } = &monitor.samples[0];
+    let Calls { reads, writes, .. } = &monitor.samples[0].calls;
     assert_eq!((reads.per_s, reads.p99_us), (60.0, Some(100)));
     assert_eq!((writes.per_s, writes.p99_us), (40.0, Some(9_000)));
     assert!(bands.len() <= bands::BANDS_MAX && bands.iter().any(|it| it.region == 777));
     assert_eq!(bands.iter().map(|it| it.writes).sum::<f32>(), 1_500.0);
+}
+
+#[test]
+fn a_stores_sample_has_only_its_own_calls() {
+    let answer = |us, calls| SampleResponse {
+        failed_calls: calls / 10,
+        over_ms: 1_000,
+        latencies: vec![Bucket {
+            us,
+            calls,
+            reads: 0,
+        }],
+        regions: Vec::new(),
+    };
+    let answers = [(STORE, answer(100, 90)), (StoreId(2), answer(9_000, 10))];
+    let mut monitor = Monitor::default();
+    monitor.record(&ClusterView::default(), &answers, 1);
+    let sample = &monitor.samples[0];
+    let figures = |it: &Calls| (it.writes.per_s, it.writes.p50_us, it.failed_per_s);
+    let of_store = |id| sample.of_store(StoreId(id)).map(|it| figures(it.calls));
+    assert_eq!(figures(&sample.calls), (100.0, Some(100), 10.0));
+    assert_eq!(of_store(1), Some((90.0, Some(100), 9.0)));
+    assert_eq!(of_store(2), Some((10.0, Some(9_000), 1.0)));
+    assert_eq!(of_store(3), None);
 }
 
 #[test]

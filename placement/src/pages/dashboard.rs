@@ -21,7 +21,8 @@ use tonic::{Request, Status};
 use super::LeaderProxy;
 use crate::service::MapQuery;
 
-const FILES: [(&str, &str, &str); 6] = [
+/// The path below `/dashboard`, the media subtype and the contents of each file.
+const FILES: [(&str, &str, &str); 8] = [
     ("", "html", include_str!("../../dashboard/index.html")),
     (
         "/style.css",
@@ -42,6 +43,16 @@ const FILES: [(&str, &str, &str); 6] = [
         "/map.js",
         "javascript",
         include_str!("../../dashboard/map.js"),
+    ),
+    (
+        "/selection.js",
+        "javascript",
+        include_str!("../../dashboard/selection.js"),
+    ),
+    (
+        "/store.js",
+        "javascript",
+        include_str!("../../dashboard/store.js"),
     ),
     (
         "/text.js",

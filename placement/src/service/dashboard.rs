@@ -82,16 +82,16 @@ impl Service {
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let (integrity, rules) = (Integrity::of(&overview), RuleSummary::all(&overview));
-        let map = serde_json::from_str(&request.map_query)
-            .ok()
-            .map(|query: MapQuery| {
-                // Lock order: the state, then the coordinator.
-                query.answer(
-                    &self.group().state().read(),
-                    &leadership.coordinator(),
-                    self.group().now(),
-                )
-            });
+        let query = serde_json::from_str::<MapQuery>(&request.map_query).ok();
+        let map = query.as_ref().map(|query| {
+            // Lock order: the state, then the coordinator.
+            query.answer(
+                &self.group().state().read(),
+                &leadership.coordinator(),
+                &integrity,
+                self.group().now(),
+            )
+        });
         let verdict = Verdict::new(&overview, &problems);
         let silence_ms_max = overview
             .settings
@@ -118,6 +118,8 @@ impl Service {
             .samples_after(request.after_ms)
             .take(SAMPLES_MAX)
             .collect();
+        let store = query.and_then(|it| it.store).map(StoreId);
+        let store_samples = Vec::from_iter(samples.iter().filter_map(|it| it.of_store(store?)));
         let event = json!({
             "now_ms": now_ms,
             "cluster_id": self.cluster_id()?.to_string(),
@@ -143,6 +145,7 @@ impl Service {
             "network": network,
             "rules": rules,
             "samples": samples,
+            "store_samples": store_samples,
         });
         Ok(DashboardResponse {
             json: event.to_string(),

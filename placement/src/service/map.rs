@@ -1,6 +1,7 @@
 //! The dashboard's map of regions on stores, and the details of a selected region or store.
 //!
-//! Adjacent regions share a column, so the size of a map does not depend on their number.
+//! Adjacent regions share a column, so the size of a map does not depend on their number. Idle
+//! regions, which are built in, empty and without a problem, are folded: they have no column.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tinykv_replica::{PeerRole, StoreId};
 use super::explain::decisions;
 use super::regions::region_containing;
 use crate::coordinator::Coordinator;
+use crate::integrity::Integrity;
+use crate::key_spaces::{BoundName, is_built_in, name_bounds};
 use crate::schedule::{Action, Cluster, ClusterModel, Health};
 use crate::state::State;
 use crate::view::RegionView;
@@ -37,7 +40,9 @@ pub(crate) struct MapQuery {
     /// Selects the region of a key, and moves the window to it.
     key: Option<Vec<u8>>,
     region: Option<u64>,
-    store: Option<u64>,
+    pub(super) store: Option<u64>,
+    /// Whether idle regions have columns too.
+    unfolded: bool,
 }
 
 /// One or more adjacent regions.
@@ -46,9 +51,14 @@ struct Column {
     /// The id of the first region.
     region: u64,
     regions: usize,
+    /// The window that zooms in on the column. It includes the folded regions between its own.
+    window: (usize, usize),
     /// The bounds, in hexadecimal.
     start: String,
     end: String,
+    names: [Option<BoundName>; 2],
+    /// Whether all its regions are built in and empty.
+    is_unused: bool,
     bytes: u64,
     degraded: usize,
     unavailable: usize,
@@ -68,7 +78,13 @@ struct Cell {
 }
 
 impl MapQuery {
-    pub(super) fn answer(&self, state: &State, coordinator: &Coordinator, now: Duration) -> Value {
+    pub(super) fn answer(
+        &self,
+        state: &State,
+        coordinator: &Coordinator,
+        integrity: &Integrity,
+        now: Duration,
+    ) -> Value {
         let (view, routes) = (coordinator.view(), state.routes());
         let cluster = Cluster::new(view, state.settings(), now);
         let all = Vec::from_iter(
@@ -88,12 +104,24 @@ impl MapQuery {
         };
         let count = count.min(all.len());
         let first = first.min(all.len() - count);
-        let groups = all[first..][..count].chunks(count.div_ceil(columns_max).max(1));
+        let is_idle = |it: &RegionView| {
+            let id = it.region.id;
+            is_unused(it)
+                && cluster.is_complete(it)
+                && cluster.health(it) == Health::Healthy
+                && !view.operators.contains_key(&id)
+                && !integrity.different_regions.contains(&id.0)
+                && selected != Some(id)
+        };
+        let in_window = Vec::from_iter(all.iter().copied().enumerate().skip(first).take(count));
+        let (shown, idle) = self.fold(in_window, is_idle);
+        let groups = shown.chunks(shown.len().div_ceil(columns_max).max(1));
         let columns = Vec::from_iter(groups.map(|it| Column::new(cluster, view, it, selected)));
 
         let region = position.map(|it| all[it]).map(|it| {
             json!({
                 "id": it.region.id.0, "start": to_hex(&it.region.start), "end": to_hex(&it.region.end),
+                "names": name_bounds(&it.region.start, &it.region.end),
                 "bytes": it.stats.size_bytes, "keys": it.stats.keys, "notes": cluster.region_notes(it),
                 "events": events(coordinator, Subject::RegionId(it.region.id.0), now),
             })
@@ -102,25 +130,51 @@ impl MapQuery {
             let notes = cluster.store_notes(view.stores.get(&StoreId(id))?);
             Some(json!({"id": id, "notes": notes, "events": events(coordinator, Subject::StoreId(id), now)}))
         });
-        json!({"first": first, "count": count, "total": all.len(), "columns": columns, "region": region, "store": store})
+        json!({"first": first, "count": count, "total": all.len(), "idle": idle, "columns": columns, "region": region, "store": store})
+    }
+
+    /// Returns the regions that get a column, and the number of those that can be folded.
+    fn fold<'a>(
+        &self,
+        mut regions: Vec<(usize, &'a RegionView)>,
+        is_idle: impl Fn(&RegionView) -> bool,
+    ) -> (Vec<(usize, &'a RegionView)>, usize) {
+        let idle = regions.iter().filter(|(_, it)| is_idle(it)).count();
+        // A window on idle regions alone would be blank.
+        if idle == regions.len() {
+            return (regions, 0);
+        }
+        regions.retain(|(_, it)| self.unfolded || !is_idle(it));
+        (regions, idle)
     }
 }
 
+/// Returns whether a region is built in, and has reported that it is empty.
+fn is_unused(known: &RegionView) -> bool {
+    let is_empty = (known.stats.size_bytes, known.stats.keys) == (0, 0);
+    is_empty && known.heard_at.is_some() && is_built_in(&known.region.start, &known.region.end)
+}
+
 impl Column {
+    /// Adds up `regions`, each of which has its position in key order.
     fn new(
         cluster: Cluster<'_>,
         view: &ClusterModel,
-        regions: &[&RegionView],
+        regions: &[(usize, &RegionView)],
         selected: Option<GroupId>,
     ) -> Column {
+        let ((from, first), (to, last)) = (regions[0], regions[regions.len() - 1]);
         let mut column = Column {
-            region: regions[0].region.id.0,
+            region: first.region.id.0,
             regions: regions.len(),
-            start: to_hex(&regions[0].region.start),
-            end: to_hex(&regions[regions.len() - 1].region.end),
+            window: (from, to - from + 1),
+            start: to_hex(&first.region.start),
+            end: to_hex(&last.region.end),
+            names: name_bounds(&first.region.start, &last.region.end),
+            is_unused: regions.iter().all(|(_, it)| is_unused(it)),
             ..Column::default()
         };
-        for known in regions {
+        for (_, known) in regions {
             let (id, health) = (known.region.id, cluster.health(known));
             let is_unavailable = matches!(health, Health::Unavailable(_));
             column.bytes += known.stats.size_bytes;

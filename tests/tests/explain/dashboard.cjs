@@ -11,6 +11,42 @@ async function tell(line) {
   await once(process.stdin, "data");
 }
 
+/**
+ * Selects a region and a store with the keyboard, and returns to them by reloading and going back.
+ * @param {import("playwright-core").Page} page
+ * @param {(id: string, text: string | RegExp) => Promise<void>} shows
+ */
+async function select(page, shows) {
+  await shows("#fold", /^Show \d empty built-in regions?$/);
+  await page.press("#fold", "Enter");
+  await shows("#fold:focus", /^Hide/);
+  const columns = page.locator("#map .keys button");
+  // The first Enter may only zoom in.
+  while (!page.url().includes("region=")) {
+    const extent = await page.textContent("#extent");
+    await columns.last().press("Enter");
+    if (!page.url().includes("region=")) await page.locator("#extent", { hasNotText: extent }).waitFor();
+    await page.locator("#map button:focus").waitFor();
+  }
+  await shows("#map .selected :focus", "highest keys");
+  await shows("#details", "from ‹highest keys› to the last");
+  assert.match(page.url(), /#region=\d+.*&unfolded$/);
+  await page.locator("#map button", { hasText: "Store" }).first().press("Enter");
+  await shows("#map .selected :focus", "Store");
+  await shows("#store-charts:visible", /writes p50.*writes\/s\d/s);
+  await page.reload();
+  await shows("#map .selected :focus", "Store");
+  await shows("#store-charts:visible", /writes\/s\d/);
+  await page.goBack();
+  await shows("#map .selected :focus", "highest keys");
+  assert(await page.isHidden("#store-charts"));
+  await page.goto(page.url().replace(/#.*/, "#key=users%2F1&window=x&store=-1"));
+  await shows("#details", "region split --wait users/1");
+  assert.equal(await page.inputValue("#find"), "users/1");
+  await page.fill("#find", "");
+  await page.waitForURL(/dashboard$/);
+}
+
 async function drive(page) {
   const errors = [];
   page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
@@ -41,6 +77,7 @@ async function drive(page) {
   await shows("#throughput", /reads\/s\d.*writes\/s[1-9].*errors\/s\d/);
   await shows("#fills", "needs 15 minutes");
   assert.equal(await page.locator("img").count(), 0);
+  await select(page, shows);
   await page.fill("#find", "it's");
   await shows("#details", /^Region \d+ from carts.* is healthy.*region split --wait 'it'\\''s'.*region move \d+/);
   await page.fill("#find", markup.replace("<", "\\x3c"));
@@ -49,6 +86,7 @@ async function drive(page) {
   await shows("#details", /^Store \d+ at .*store drain.*because/);
   await page.setViewportSize({ width: 420, height: 900 });
   if (await page.isVisible("#whole")) await page.click("#whole");
+  await page.click("#fold");
   await shows("#zoom", "A column has up to");
   await page.locator("#map .keys button").nth(1).click();
   await shows("#extent", / to .* of .* regions on 3 stores/);
@@ -72,12 +110,17 @@ async function drive(page) {
   for (const key of ["Escape", "Shift+Tab", "ArrowRight"]) await page.keyboard.press(key);
   assert(await page.isChecked("[value=reads]"));
 
+  // The refresh that shows the failure replaces this button.
+  await page.locator("#map .keys button").first().focus();
   await tell("kill a store");
   await shows("#problems", /is disconnected.*since \d.*tinykv-ctl explain store/);
   await shows("#verdict", /^all keys are served, but .* degraded$/);
   await shows("#risk", "with fewer replicas");
   await shows("#safety", "healthy regions0 of");
   await page.locator("#map:has(.faulty):has(.degraded):not(:has(.unavailable))").waitFor();
+  await page.locator("#map .degraded:focus").waitFor();
+  await page.locator("#fold").waitFor({ state: "hidden" });
+  await shows("#links .bad", "disconnected, lag unknown");
   await shoot("degraded");
   await tell("kill a second store");
   await shows("#verdict", /^no keys are served/);

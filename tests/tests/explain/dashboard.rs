@@ -7,16 +7,20 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use serde_json::Value;
 use tinykv_client::RawClient;
 use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, Node, Usage, http, scenario};
 use tinykv_env::Prng;
+use tinykv_proto::placement::DashboardRequest;
+use tinykv_proto::placement::placement_client::PlacementClient;
+use tinykv_tls::Credentials;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-use super::{PATIENCE, client, ctl, planned, size};
+use super::{PATIENCE, client, ctl, items, planned, size, until};
 
 /// The first key of the busiest region.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -43,6 +47,7 @@ async fn the_dashboard_shows_the_cluster_state() {
         status == 400 && sentence.starts_with("the only query is after="),
         "{sentence}"
     );
+    the_map_folds_only_idle_regions(&cluster).await;
     let (Ok(modules), Ok(chromium)) = (
         std::env::var("TINYKV_TEST_NODE_MODULES"),
         std::env::var("TINYKV_TEST_CHROMIUM"),
@@ -117,6 +122,36 @@ async fn the_dashboard_shows_the_cluster_state() {
         go_on.write_all(b"\n").await.expect("it waits");
     }
     assert!(browser.wait().await.expect("it ends").success());
+}
+
+async fn the_map_folds_only_idle_regions(cluster: &Cluster) {
+    let leader = PlacementClient::new(Credentials::default().channel(&cluster.placements()[1]));
+    let shows = async |query: &str, expected: &[&str]| {
+        until(query, async || {
+            let request = DashboardRequest {
+                after_ms: u64::MAX,
+                map_query: format!(r#"{{"columns":8,{query}}}"#),
+            };
+            let event = leader.clone().dashboard(request).await.expect("an event");
+            let event: Value = serde_json::from_str(&event.get_ref().json).expect("JSON");
+            let columns = items(&event["map"]["columns"]).iter();
+            let names = columns.map(|it| it["names"][0]["space"].as_str().unwrap_or("first"));
+            names.eq(expected.iter().copied())
+        })
+        .await;
+    };
+    let (raw, after_r) = ("raw keyspace DEFAULT", "keys after r");
+    shows(r#""window":null"#, &["first"]).await;
+    shows(
+        r#""window":[0,3],"unfolded":true"#,
+        &["first", raw, after_r],
+    )
+    .await;
+    shows(r#""window":[1,2]"#, &[raw, after_r]).await;
+    // The key `s` selects its region.
+    shows(r#""key":[115]"#, &["first", after_r]).await;
+    cluster.json("txn put key value --keyspace DEFAULT");
+    shows(r#""window":null"#, &["first", "txn keyspace DEFAULT"]).await;
 }
 
 async fn percent_of_a_core(cluster: &Cluster, time: Duration) -> f64 {
