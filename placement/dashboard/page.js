@@ -43,7 +43,9 @@ function say(id, text, className = "") {
 const figure = ([name, value, mood = ""]) => tag("div", "", tag("dt", "", name), tag("dd", mood, value));
 const figures = (id, all) => update(byId(id), all.map(figure));
 const bar = (left, right) => tag("div", "bar", tag("span", "", ...left), right);
-const advice = (text, aside, command) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command));
+/** @param {string} section An anchor of docs/troubleshooting.md. */
+const help = (section) => Object.assign(tag("a", "help", "What to do"), { href: `dashboard/troubleshooting#${section}` });
+const advice = (text, aside, command, section) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command), section ? help(section) : "");
 
 function showHealth({ verdict, problems, since_ms, now_ms }) {
   const mood = verdict?.state === "unavailable" ? "bad" : problems.length || verdict?.degraded || verdict?.state === "closed" ? "warn" : "good";
@@ -51,7 +53,7 @@ function showHealth({ verdict, problems, since_ms, now_ms }) {
   say("verdict", verdict?.text ?? count(problems.length, "problem"), `answer ${mood}`);
   document.title = problems.length ? `(${problems.length}) TinyKV` : "TinyKV";
   const since = (ms) => `since ${clock(ms)}, for ${duration(now_ms - ms)}`;
-  update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
+  update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command, it.section)));
 }
 
 function showSafety({ verdict, regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, archive, integrity, rules = [] }) {
@@ -245,10 +247,10 @@ function onKey(event) {
 }
 
 // Old figures must not pass for the present.
-function showOutage(verdict) {
+function showOutage(verdict, section) {
   say("live", "not live", "state bad");
   say("verdict", verdict, "answer bad");
-  update(byId("problems"), [advice("Clients that know their routes keep reading and writing raw keys. The figures below are the last known ones.", "", "tinykv-ctl status")]);
+  update(byId("problems"), [advice("Clients that know their routes keep reading and writing raw keys. The figures below are the last known ones.", "", "tinykv-ctl status", section)]);
   document.querySelector("main").className = "outdated";
 }
 
@@ -275,7 +277,7 @@ function connect() {
     show(JSON.parse(data));
   });
   events.onerror = reconnect;
-  on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader"));
+  on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader", "placement-has-no-leader"));
   on("message", (state) => {
     const known = samples.at(-1)?.at_ms ?? 0;
     samples = [...samples, ...state.samples.filter((it) => it.at_ms > known)].slice(-3_600_000 / SAMPLE_MS);

@@ -2,6 +2,7 @@
 //! `/pd/api/v1/regions`.
 
 mod dashboard;
+mod markdown;
 mod prefixes;
 mod regions;
 

@@ -49,8 +49,8 @@ pub type Probes = BTreeMap<u64, Probe>;
 /// A condition that makes a cluster unhealthy.
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
-    /// The kind of the problem.
-    #[serde(skip)]
+    /// The kind of the problem. JSON has its section of the docs.
+    #[serde(rename = "section", serialize_with = "kind::serialize_section")]
     pub kind: ProblemKind,
     /// An identifier that is stable while the problem lasts.
     pub id: String,

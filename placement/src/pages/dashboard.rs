@@ -1,4 +1,8 @@
-//! `/dashboard`: the files of `placement/dashboard`, and a stream of server-sent events.
+//! `/dashboard`: the files of `placement/dashboard`, the troubleshooting page of the docs, and a
+//! stream of server-sent events.
+
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,6 +14,7 @@ use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::placement_server::Placement;
@@ -18,7 +23,7 @@ use tinykv_tls::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
-use super::LeaderProxy;
+use super::{LeaderProxy, markdown};
 use crate::service::MapQuery;
 
 /// The path below `/dashboard`, the media subtype and the contents of each file.
@@ -82,7 +87,9 @@ pub(super) fn router(leader: LeaderProxy) -> Router {
             get(move |uri: Uri| async move { serve_events(leader, places, &uri) }),
         );
     FILES
+        .map(|(name, kind, contents)| (name, kind, Bytes::from(contents)))
         .into_iter()
+        .chain([("/troubleshooting", "html", troubleshooting_page().into())])
         .fold(router, |router, (name, kind, contents)| {
             let headers = [
                 (header::CONTENT_TYPE, format!("text/{kind}; charset=utf-8")),
@@ -91,6 +98,13 @@ pub(super) fn router(leader: LeaderProxy) -> Router {
             ];
             router.route(&format!("/dashboard{name}"), get((headers, contents)))
         })
+}
+
+/// Returns the page to which problems link. It is part of the program, so it needs no other server.
+fn troubleshooting_page() -> String {
+    let body = markdown::to_html(include_str!("../../../docs/troubleshooting.md"));
+    include_str!("../../dashboard/troubleshooting.html")
+        .replace("<!-- docs/troubleshooting.md -->", &body)
 }
 
 fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, uri: &Uri) -> Response {

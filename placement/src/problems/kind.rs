@@ -1,5 +1,7 @@
 //! The kinds of problems.
 
+use serde::Serializer;
+
 /// The kind of a problem. In lower case, its name is the first word of the problem's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
@@ -53,4 +55,33 @@ pub enum ProblemKind {
     Backup,
     /// An archive is not written, or a standby does not follow it.
     Archive,
+}
+
+impl ProblemKind {
+    /// Returns the anchor of the kind's section in `docs/troubleshooting.md`.
+    pub fn section(self) -> &'static str {
+        match self {
+            Self::Leader => "placement-has-no-leader",
+            Self::Stores | Self::Bootstrap | Self::Member | Self::Unready => {
+                "a-process-is-down-or-not-ready"
+            }
+            Self::Silent | Self::Replicas | Self::Drain | Self::Rule => "regions-are-degraded",
+            Self::Unheard | Self::Unreachable => "a-peer-is-unreachable",
+            Self::Full => "a-disk-is-full",
+            Self::Stalled => "a-disk-hangs-or-crawls",
+            Self::Starved => "a-store-lacks-processor-time",
+            Self::Maintenance | Self::Task => "space-is-not-freed",
+            Self::Damage | Self::Irreparable | Self::Different => "damaged-files",
+            Self::Majority | Self::Lost | Self::Gaps => "regions-are-unavailable",
+            Self::Operator => "an-operator-is-stuck",
+            Self::Backup | Self::Archive => "backups-fail-or-are-not-verified",
+        }
+    }
+}
+
+pub(super) fn serialize_section<S: Serializer>(
+    kind: &ProblemKind,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(kind.section())
 }

@@ -122,6 +122,10 @@ async function drive(page) {
   await page.locator("#fold").waitFor({ state: "hidden" });
   await shows("#links .bad", "disconnected, lag unknown");
   await shoot("degraded");
+  await page.locator("#problems a").first().click();
+  await shows("h2:target", "Regions are degraded");
+  await page.goBack();
+  await shows("#live", /^live$/);
   await tell("kill a second store");
   await shows("#verdict", /^no keys are served/);
   await page.locator("#map:has(.unavailable):not(:has(.leader, .degraded))").waitFor();

@@ -47,6 +47,8 @@ async fn the_dashboard_shows_the_cluster_state() {
         status == 400 && sentence.starts_with("the only query is after="),
         "{sentence}"
     );
+    let help = http::get(&follower, "/dashboard/troubleshooting").await;
+    assert!(help.expect("a page").contains(r#"id="a-disk-is-full""#));
     the_map_folds_only_idle_regions(&cluster).await;
     let (Ok(modules), Ok(chromium)) = (
         std::env::var("TINYKV_TEST_NODE_MODULES"),
