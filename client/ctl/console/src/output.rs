@@ -115,8 +115,20 @@ fn write(bytes: &[u8]) {
 
 /// Formats a duration with its two largest units, as in "3h 20m".
 pub fn format_duration(ms: u64) -> String {
-    let text = humantime::format_duration(std::time::Duration::from_secs(ms / 1000)).to_string();
-    text.split(' ').take(2).collect::<Vec<_>>().join(" ")
+    let seconds = ms / 1000;
+    let parts = [
+        (seconds / 86_400, 'd'),
+        (seconds / 3_600 % 24, 'h'),
+        (seconds / 60 % 60, 'm'),
+        (seconds % 60, 's'),
+    ];
+    let parts = parts.iter().filter(|it| it.0 > 0).take(2);
+    let words = Vec::from_iter(parts.map(|(count, unit)| format!("{count}{unit}")));
+    if words.is_empty() {
+        "0s".to_owned()
+    } else {
+        words.join(" ")
+    }
 }
 
 /// Formats a count with its noun, as in "1 key" or "2 keys".
@@ -142,7 +154,13 @@ pub fn format_size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::format_size;
+    use super::*;
+
+    #[test]
+    fn durations_have_the_units_that_flags_take() {
+        let shown = [999, 61_000, 3_601_000, 155_000_000, 40 * 86_400_000].map(format_duration);
+        assert_eq!(shown, ["0s", "1m 1s", "1h 1s", "1d 19h", "40d"]);
+    }
 
     #[test]
     fn sizes_are_readable() {
