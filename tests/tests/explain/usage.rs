@@ -43,7 +43,7 @@ async fn a_prefix_shows_its_own_keys_or_nothing_also_under_a_new_leader() {
         .await;
         let whole = overview(&cluster.placements()).await.expect("an answer");
         let leader = leading_member(&cluster, &whole).expect("a leader");
-        let metrics = http::get(&cluster.address(leader), "/metrics").await;
+        let metrics = http::get(cluster.address(leader), "/metrics").await;
         let metrics = metrics.expect("served");
         for line in [
             r#"tinykv_placement_prefix_keys{prefix="shop/"} 30"#,

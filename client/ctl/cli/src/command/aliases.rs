@@ -91,9 +91,9 @@ pub(super) fn with_synonyms(mut noun: Command) -> Command {
         if noun.get_subcommands().any(|it| it.get_name() == verb) {
             let is_free = |word: &&&str| noun.find_subcommand(word).is_none();
             let free = Vec::from_iter(synonyms.iter().filter(is_free).copied());
-            noun = noun.mut_subcommands(|it| match it.get_name() == verb {
-                true => it.aliases(free.clone()),
-                false => it,
+            noun = noun.mut_subcommands(|it| {
+                let is_verb = it.get_name() == verb;
+                it.aliases(free.iter().filter(|_| is_verb))
             });
         }
     }
