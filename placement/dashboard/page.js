@@ -2,6 +2,7 @@
 
 import { SAMPLE_MS, drawHeat, drawLatency, drawRates } from "./charts.js";
 import { MapView } from "./map.js";
+import { showPrefixes } from "./prefixes.js";
 import { StoreCharts } from "./store.js";
 import { bound, bytes, clock, count, duration, key, latency, number, prefix } from "./text.js";
 
@@ -286,6 +287,7 @@ function connect() {
     document.querySelector("main").className = "";
     for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
     map.show(state);
+    showPrefixes(page, state);
     if (storeCharts.record(state) || state.samples.length) showCharts();
   });
 }

@@ -27,7 +27,7 @@ use super::{LeaderProxy, markdown};
 use crate::service::MapQuery;
 
 /// The path below `/dashboard`, the media subtype and the contents of each file.
-const FILES: [(&str, &str, &str); 8] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("", "html", include_str!("../../dashboard/index.html")),
     (
         "/style.css",
@@ -58,6 +58,11 @@ const FILES: [(&str, &str, &str); 8] = [
         "/store.js",
         "javascript",
         include_str!("../../dashboard/store.js"),
+    ),
+    (
+        "/prefixes.js",
+        "javascript",
+        include_str!("../../dashboard/prefixes.js"),
     ),
     (
         "/text.js",

@@ -22,6 +22,7 @@ use crate::archive::ArchiveSummary;
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
 use crate::integrity::Integrity;
+use crate::key_spaces::{BoundName, name_bounds};
 use crate::monitor::SAMPLE_INTERVAL;
 use crate::network::Network;
 use crate::problems::{self, Probes, Problem, Verdict};
@@ -82,6 +83,7 @@ impl Service {
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let (integrity, rules) = (Integrity::of(&overview), RuleSummary::all(&overview));
+        let prefix_names = prefix_names(&rules, &overview);
         let query = serde_json::from_str::<MapQuery>(&request.map_query).ok();
         let map = query.as_ref().map(|query| {
             // Lock order: the state, then the coordinator.
@@ -144,6 +146,7 @@ impl Service {
             "integrity": integrity,
             "network": network,
             "rules": rules,
+            "prefix_names": prefix_names,
             "samples": samples,
             "store_samples": store_samples,
         });
@@ -259,6 +262,19 @@ impl Service {
 
 fn connect(address: &str, credentials: &Credentials) -> Channel {
     credentials.channel(address).with_timeout(RESPONSE_TIMEOUT)
+}
+
+/// Names the rules' prefixes that are in a key space, such as a database of Redis.
+fn prefix_names<'a>(
+    rules: &'a [RuleSummary],
+    overview: &OverviewResponse,
+) -> BTreeMap<&'a str, BoundName> {
+    let named = rules.iter().zip(&overview.rules);
+    let named = named.filter_map(|(summary, status)| {
+        let [name, _] = name_bounds(&status.rule.as_ref()?.prefix, b"");
+        Some((summary.prefix.as_str(), name?))
+    });
+    named.collect()
 }
 
 fn store_to_json(status: &StoreStatus) -> Value {

@@ -93,6 +93,13 @@ async fn the_id_in_an_error_leads_to_the_slow_log_and_to_a_trace() {
     })
     .await;
 
+    // Only a rule's prefix has the metrics of use.
+    cluster.json("rule set --prefix secret");
+    until("the use of the prefix", async || {
+        let page = http::get(cluster.address(Node::Placement(0)), "/metrics").await;
+        page.expect("a page").contains(r#"{prefix="secret"}"#)
+    })
+    .await;
     let mut metrics = String::new();
     for node in cluster.nodes() {
         metrics += &http::get(cluster.address(node), "/metrics")

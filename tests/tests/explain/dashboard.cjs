@@ -47,6 +47,24 @@ async function select(page, shows) {
   await page.waitForURL(/dashboard$/);
 }
 
+/**
+ * Checks that a prefix without figures comes last, and does not count as empty.
+ * @param {import("playwright-core").Page} page
+ */
+async function showUnknownUse(page) {
+  const texts = await page.evaluate(async () => {
+    const { showPrefixes } = await import("./dashboard/prefixes.js");
+    const usage = { regions: 1, size_bytes: 0, keys: 0, read_bytes_per_second: 0, written_bytes_per_second: 0 };
+    const [parts, element] = [{}, (name) => globalThis.document.createElement(name)];
+    const tag = (name, _, ...children) => children.reduce((it, child) => (it.append(child), it), element(name));
+    const update = (parent, children) => parent.replaceChildren(...children);
+    const tools = { byId: (id) => (parts[id] ??= element("div")), tag, update, bytes: String, number: String };
+    showPrefixes(tools, { rules: [{ prefix: "a/", usage: null }, { prefix: "b/", usage }] });
+    return [parts.largest.textContent, parts.prefixes.textContent];
+  });
+  assert.deepEqual(texts, ["No data; 1 not measured yet", "b/00100a/not measured yet"]);
+}
+
 async function drive(page) {
   const errors = [];
   page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
@@ -109,6 +127,12 @@ async function drive(page) {
   await shows("#cell", /keys(<img|first)/);
   for (const key of ["Escape", "Shift+Tab", "ArrowRight"]) await page.keyboard.press(key);
   assert(await page.isChecked("[value=reads]"));
+
+  assert(await page.isHidden("#use"));
+  await tell("measure prefixes");
+  await shows("#largest", /^users\/ with [\d.,]+ \w+$/);
+  await shows("#prefixes", /^users\/[1-9].*‹Redis db 3›0 B/);
+  await showUnknownUse(page);
 
   // The refresh that shows the failure replaces this button.
   await page.locator("#map .keys button").first().focus();

@@ -34,21 +34,7 @@ async fn the_dashboard_shows_the_cluster_state() {
         cluster.json(&format!("store label {store} zone={zone}"));
     }
     let follower = cluster.placements()[0].clone();
-    assert!(
-        http::get(&follower, "/pd/api/v1/regions")
-            .await
-            .expect("forwarded")
-            .contains(r#""count":6"#)
-    );
-    let (status, sentence) = http::get_with_status(&follower, "/dashboard/events?after=%3Cb%3E")
-        .await
-        .expect("an answer");
-    assert!(
-        status == 400 && sentence.starts_with("the only query is after="),
-        "{sentence}"
-    );
-    let help = http::get(&follower, "/dashboard/troubleshooting").await;
-    assert!(help.expect("a page").contains(r#"id="a-disk-is-full""#));
+    a_follower_serves_the_pages(&follower).await;
     the_map_folds_only_idle_regions(&cluster).await;
     let (Ok(modules), Ok(chromium)) = (
         std::env::var("TINYKV_TEST_NODE_MODULES"),
@@ -114,6 +100,11 @@ async fn the_dashboard_shows_the_cluster_state() {
                 let mut watch = ctl(&cluster, "watch a --to p");
                 watchers.push(watch.stdout(Stdio::null()).spawn().expect("it starts"));
             }
+            "measure prefixes" => {
+                cluster.json(&format!("put users/0 {}", "x".repeat(1_000)));
+                cluster.json("rule set --prefix users/");
+                cluster.json("rule set --db 3");
+            }
             "kill a store" => cluster.kill(Node::Store(0)).expect("killed"),
             "kill a second store" => cluster.kill(Node::Store(1)).expect("killed"),
             "kill the leader" => {
@@ -124,6 +115,24 @@ async fn the_dashboard_shows_the_cluster_state() {
         go_on.write_all(b"\n").await.expect("it waits");
     }
     assert!(browser.wait().await.expect("it ends").success());
+}
+
+async fn a_follower_serves_the_pages(follower: &str) {
+    assert!(
+        http::get(follower, "/pd/api/v1/regions")
+            .await
+            .expect("forwarded")
+            .contains(r#""count":6"#)
+    );
+    let (status, sentence) = http::get_with_status(follower, "/dashboard/events?after=%3Cb%3E")
+        .await
+        .expect("an answer");
+    assert!(
+        status == 400 && sentence.starts_with("the only query is after="),
+        "{sentence}"
+    );
+    let help = http::get(follower, "/dashboard/troubleshooting").await;
+    assert!(help.expect("a page").contains(r#"id="a-disk-is-full""#));
 }
 
 async fn the_map_folds_only_idle_regions(cluster: &Cluster) {
