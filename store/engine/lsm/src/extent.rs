@@ -14,8 +14,9 @@ use bytes::Bytes;
 use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
-use crate::table::{KeySpan, ReadPolicy, Table};
+use crate::table::{KeySpan, ReadPolicy, Table, TableIter};
 use crate::version::{TableFile, Version, positions_in};
+use crate::{LsmError, key};
 
 /// A stretch is subdivided if it holds more than `1 / SUBDIVISION_DIVISOR` of all bytes.
 const SUBDIVISION_DIVISOR: u64 = 64;
@@ -74,6 +75,30 @@ pub(crate) fn size_inside_with(
         table.position_of(end, fetch)
     };
     to.saturating_sub(from)
+}
+
+/// Counts the values of `start..end` in a table. Meant for a range within one data block, which it reads.
+pub(crate) fn count_inside(
+    file: &TableFile,
+    start: &[u8],
+    end: &[u8],
+) -> Result<Contents, LsmError> {
+    let mut entries = TableIter::new(file.table()?, ReadPolicy::Read);
+    let (mut contents, mut previous) = (Contents::default(), None);
+    entries.seek(&key::encode_seek(start, key::SEQUENCE_MAX))?;
+    while entries.valid() && key::user_key(entries.key()) < end {
+        let user_key = key::user_key(entries.key());
+        // The newest version of a key comes first.
+        if previous.as_deref() != Some(user_key) {
+            previous = Some(user_key.to_vec());
+            if key::kind(entries.key()) != Some(key::Kind::Delete) {
+                contents.bytes += (user_key.len() + entries.value().len()) as u64;
+                contents.entries += 1;
+            }
+        }
+        entries.next()?;
+    }
+    Ok(contents)
 }
 
 /// See [`Lsm::approximate_contents`](crate::Lsm::approximate_contents).

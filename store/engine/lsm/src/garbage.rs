@@ -138,6 +138,23 @@ impl Lsm {
         live
     }
 
+    /// Returns what [`Lsm::live_in_tables`] misses: the keys in the tables where the range lies within
+    /// one data block. Reads those blocks, and leaves out any that it cannot read.
+    pub fn live_within_blocks(&self, start: &Bytes, end: &Bytes) -> Contents {
+        let (state, range) = (
+            self.inner.state(),
+            KeyRange::half_open(start.clone(), end.clone()),
+        );
+        let files = state.version.runs(&range).flatten();
+        let is_missed = |file: &TableFile| {
+            file.samples.live_share(&range) > 0.0 && extent::size_inside(file, start, end) == 0
+        };
+        let counts = files.filter(|file| is_missed(file));
+        counts
+            .filter_map(|file| extent::count_inside(file, start, end).ok())
+            .sum()
+    }
+
     /// Returns the approximate size of all versions in `start..end` before compression, including
     /// memtables. Performs no I/O, and counts a table that is not open in full.
     pub fn raw_bytes(&self, start: &[u8], end: &[u8]) -> u64 {

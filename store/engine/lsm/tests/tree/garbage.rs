@@ -300,3 +300,18 @@ fn rewrites_agree_with_the_model() {
     }
     assert!(rewrites > cases(150), "{rewrites}");
 }
+
+#[test]
+fn a_range_with_one_flushed_key_does_not_look_empty() {
+    let mut tree = Tree::new(1);
+    (0..300).for_each(|it| tree.put(2 * it, 20, NEVER));
+    let lsm = &tree.lsm;
+    lsm.flush().expect("flush");
+    for index in 0..600 {
+        let (start, end) = (key(index), key(index + 1));
+        let counted = lsm.live_within_blocks(&start, &end);
+        if lsm.live_in_tables(&start, &end).bytes == 0 {
+            assert_eq!(counted.entries, u64::from(index % 2 == 0), "{index}");
+        }
+    }
+}

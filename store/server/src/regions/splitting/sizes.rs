@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_keys::engine::Kind;
 use tinykv_lsm::{Contents, Lsm, OriginId};
@@ -107,18 +108,28 @@ impl Measurement {
     }
 
     fn take(lsm: &Lsm, region: &Region, written: u64) -> Measurement {
+        let (ranges, flushed) = (
+            space::sized_ranges(region),
+            lsm.flushed_of(OriginId(region.id.0)),
+        );
+        let sum = |measure: fn(&Lsm, &Bytes, &Bytes) -> Contents| -> Contents {
+            ranges
+                .iter()
+                .map(|it| measure(lsm, &it.start, &it.end))
+                .sum()
+        };
+        let unflushed_bytes = sum(|lsm, start, end| lsm.live_in_memory(start, end)).bytes;
+        let contents = match sum(Lsm::live_in_tables) {
+            // The estimate counts whole blocks, and a region with a few keys must not look empty.
+            Contents { bytes: 0, .. } => sum(Lsm::live_within_blocks),
+            estimate => estimate,
+        };
         Measurement {
-            flushed: lsm.flushed_of(OriginId(region.id.0)),
+            flushed,
             version: region.epoch.version,
             written,
-            unflushed_bytes: space::sized_ranges(region)
-                .iter()
-                .map(|it| lsm.live_in_memory(&it.start, &it.end).bytes)
-                .sum(),
-            contents: space::sized_ranges(region)
-                .iter()
-                .map(|it| lsm.live_in_tables(&it.start, &it.end))
-                .sum(),
+            unflushed_bytes,
+            contents,
         }
     }
 }
