@@ -201,6 +201,9 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             used: it.used_millicores,
             spare: it.spare_millicores,
         }),
+        follower_reads: (heartbeat.follower_reads.iter())
+            .map(|it| (GroupId(it.region_id), it.bytes))
+            .collect(),
         read_from_ms: heartbeat.read_from_ms,
         splits: SplitThresholds {
             size_bytes: heartbeat.region_split_size,

@@ -42,7 +42,7 @@ pub use stores::{
     CpuStats, FeedStats, NetworkStats, SpaceStats, SplitThresholds, StoreState, StoreStats,
     StoreView,
 };
-pub use usage::Usage;
+pub use usage::{FollowerReads, Usage};
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.
@@ -80,6 +80,8 @@ pub struct ClusterView {
     pub scattering: BTreeMap<GroupId, u32>,
     /// Regions that were recently changed manually. Dropped when the leadership ends.
     pub cooldowns: BTreeMap<GroupId, Cooldown>,
+    /// The reads that followers serve. They count as use, but do not load the leader.
+    pub follower_reads: FollowerReads,
 }
 
 /// The period in which the rules skip a region after a manual change.
@@ -170,6 +172,8 @@ impl ClusterView {
         settings: &Settings,
         now: Duration,
     ) -> bool {
+        let known = (stats.follower_reads.iter()).filter(|it| self.regions.contains_key(&it.0));
+        self.follower_reads.record(known.copied(), now);
         let damaged = self.damaged_peers(store, &stats);
         self.update_starvation(store, &stats, settings, now);
         self.reachability.on_report(store, &stats.unreached, now);

@@ -124,6 +124,8 @@ pub struct StoreStats {
     pub timer_delay_us: Option<u64>,
     /// Its use of the processors, if it reports that.
     pub cpu: Option<CpuStats>,
+    /// The bytes that its followers have served since its last heartbeat.
+    pub follower_reads: Vec<(GroupId, u64)>,
     /// The time in milliseconds as of which a long-running reader on the store reads transactional
     /// keys.
     pub read_from_ms: Option<u64>,

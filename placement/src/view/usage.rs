@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use tinykv_raft::GroupId;
 
 use super::{ClusterView, RegionView};
 use crate::state::PlacementRule;
+
+/// The time constant of the average of followers' reads. Leaders' reports are averaged over as long.
+const SMOOTHING_SECONDS: f64 = 30.0;
 
 /// The use of a prefix, including that of longer prefixes. Sizes are those of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -17,10 +21,35 @@ pub struct Usage {
     pub size_bytes: u64,
     /// The estimated number of keys.
     pub keys: u64,
-    /// The recent rate of reads.
+    /// The recent rate of reads, at leaders and followers.
     pub read_bytes_per_second: u64,
     /// The recent rate of writes.
     pub written_bytes_per_second: u64,
+}
+
+/// The recent rate at which each region's followers serve reads, in bytes per second, with the time
+/// for which it holds. Regions are dropped once their rate has decayed.
+#[derive(Clone, Debug, Default)]
+pub struct FollowerReads(BTreeMap<GroupId, (f64, Duration)>);
+
+impl FollowerReads {
+    /// Adds the bytes that one store has served. The sum decays exponentially, so the reports of
+    /// several stores need no common interval.
+    pub(super) fn record(&mut self, reads: impl Iterator<Item = (GroupId, u64)>, now: Duration) {
+        self.0.retain(|_, rate| decayed(*rate, now) >= 0.01);
+        for (region, bytes) in reads {
+            let rate = self.0.entry(region).or_insert((0.0, now));
+            *rate = (decayed(*rate, now) + bytes as f64 / SMOOTHING_SECONDS, now);
+        }
+    }
+
+    fn bytes_per_second(&self, region: GroupId, now: Duration) -> u64 {
+        self.0.get(&region).map_or(0, |it| decayed(*it, now) as u64)
+    }
+}
+
+fn decayed((rate, at): (f64, Duration), now: Duration) -> f64 {
+    rate * (-now.saturating_sub(at).as_secs_f64() / SMOOTHING_SECONDS).exp()
 }
 
 impl ClusterView {
@@ -32,11 +61,20 @@ impl ClusterView {
             return Vec::new();
         }
         let regions = Vec::from_iter(self.regions.in_key_order());
-        Vec::from_iter(rules.iter().map(|it| (it, usage(it, &regions, now))))
+        Vec::from_iter(
+            rules
+                .iter()
+                .map(|it| (it, usage(it, &regions, &self.follower_reads, now))),
+        )
     }
 }
 
-fn usage(rule: &PlacementRule, in_key_order: &[&RegionView], now: Duration) -> Option<Usage> {
+fn usage(
+    rule: &PlacementRule,
+    in_key_order: &[&RegionView],
+    followers: &FollowerReads,
+    now: Duration,
+) -> Option<Usage> {
     // The ranges of a short prefix may contain each other.
     let mut regions = BTreeMap::new();
     for [start, end] in rule.ranges() {
@@ -49,11 +87,15 @@ fn usage(rule: &PlacementRule, in_key_order: &[&RegionView], now: Duration) -> O
             return None;
         }
         let (stats, flow) = (region.stats, region.flow.at(now));
+        let read = flow
+            .read
+            .bytes
+            .saturating_add(followers.bytes_per_second(region.region.id, now));
         for (total, part) in [
             (&mut sum.regions, 1),
             (&mut sum.size_bytes, stats.size_bytes),
             (&mut sum.keys, stats.keys),
-            (&mut sum.read_bytes_per_second, flow.read.bytes),
+            (&mut sum.read_bytes_per_second, read),
             (&mut sum.written_bytes_per_second, flow.written.bytes),
         ] {
             *total = total.saturating_add(part);

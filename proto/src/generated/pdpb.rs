@@ -794,6 +794,17 @@ pub struct StoreHeartbeatRequest {
     /// The store's use of its processors. Older releases, and systems without /proc, send none.
     #[prost(message, optional, tag = "1036")]
     pub cpu: ::core::option::Option<CpuStats>,
+    /// The reads that its followers have served since the last heartbeat. Leaders report theirs with the region.
+    #[prost(message, repeated, tag = "1037")]
+    pub follower_reads: ::prost::alloc::vec::Vec<FollowerReads>,
+}
+/// TinyKV: the reads that a follower of a region has served.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FollowerReads {
+    #[prost(uint64, tag = "1")]
+    pub region_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
 }
 /// TinyKV: a store's processor time during the last seconds, in thousandths of a core.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,7 +8,8 @@ use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, Region, StoreId};
 
 use super::*;
-use crate::view::{RegionReport, RegionStats};
+use crate::state::Settings;
+use crate::view::{RegionReport, RegionStats, StoreStats};
 
 const NOW: Duration = Duration::ZERO;
 
@@ -132,4 +133,25 @@ fn the_use_is_unknown_until_each_region_has_reported_its_present_range() {
     assert_eq!(keys_by_rule(&view), [None]);
     report(&mut view, &left, 6);
     assert_eq!(keys_by_rule(&view), [Some(10)]);
+}
+
+#[test]
+fn the_reads_of_all_followers_add_up_and_fade() {
+    let mut view = view(&[""]);
+    report(&mut view, &regions([])[0], 0);
+    let mut rate_after = |seconds: std::ops::Range<u64>, bytes| {
+        let end = Duration::from_secs(seconds.end);
+        for (second, store) in seconds.flat_map(|it| [(it, 2), (it, 3)]) {
+            let stats = StoreStats {
+                follower_reads: vec![(GroupId(1), bytes), (GroupId(99), bytes)],
+                ..StoreStats::default()
+            };
+            let now = Duration::from_secs(second);
+            view.on_store_heartbeat(StoreId(store), stats, &Settings::default(), now);
+        }
+        let usage = view.usage_by_rule(end)[0].1.expect("it has reported");
+        usage.read_bytes_per_second
+    };
+    assert!((1_900..=2_100).contains(&rate_after(0..200, 1_000)));
+    assert_eq!(rate_after(200..500, 0), 0);
 }

@@ -113,6 +113,8 @@ struct PollState {
     at: Duration,
     busy: BTreeSet<GroupId>,
     total: Flow,
+    /// The bytes read from each follower that no heartbeat has taken yet.
+    follower_reads: BTreeMap<GroupId, u64>,
 }
 
 /// The result of polling one region.
@@ -140,6 +142,9 @@ impl Flows {
         for (group, (entry, flow)) in BTreeMap::from_iter(regions.map(|it| (it.0.group(), it))) {
             let added = Interval { flow, time };
             state.total = state.total.plus(&flow);
+            if flow.bytes_read > 0 && !entry.view().leads {
+                *state.follower_reads.entry(group).or_default() += flow.bytes_read;
+            }
             state.busy.extend(added.is_busy().then_some(group));
             found.push(FlowUpdate {
                 entry,
@@ -148,6 +153,13 @@ impl Flows {
             });
         }
         found
+    }
+
+    /// Takes the reads that followers have served since the last call.
+    pub fn take_follower_reads(&self) -> Vec<pdpb::FollowerReads> {
+        let reads = std::mem::take(&mut self.last_poll.lock().follower_reads);
+        let to_proto = |(GroupId(region_id), bytes)| pdpb::FollowerReads { region_id, bytes };
+        reads.into_iter().map(to_proto).collect()
     }
 
     /// Returns whether a region was busy at the last poll.

@@ -86,6 +86,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             task_failure: task_failure(&context).unwrap_or_default(),
             space: Some(space_stats(platform)),
             timer_delay_us: Some(delays.median_us()),
+            follower_reads: context.flows.take_follower_reads(),
             cpu: *context.cpu_use.lock(),
             snapshot_bytes: platform.stats().snapshot_bytes,
             raised_fence: context.cluster.role.raised_fence(),
@@ -100,14 +101,9 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             .on_heartbeat(&context, requested.copied().map(GroupId).collect());
         context.cluster.set_placement_responds(answer.is_ok());
 
-        // Without an answer the list is forgotten, because it would refuse writes for as long as placement
-        // is down.
-        let ids = |ids: &[u64]| ids.iter().copied().map(StoreId).collect();
-        let full = answer.as_ref().map(|it| FullStores {
-            all: ids(&it.full_store_ids),
-            cramped: ids(&it.cramped_store_ids),
-        });
-        context.cluster.set_full_stores(full.unwrap_or_default());
+        context
+            .cluster
+            .set_full_stores(full_stores(answer.as_ref().ok()));
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
@@ -136,6 +132,16 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             () = delays.sleep(platform, interval) => {}
         }
     }
+}
+
+/// Returns the stores that placement reports as full. Without an answer the list is forgotten, because it
+/// would refuse writes for as long as placement is down.
+fn full_stores(answer: Option<&pdpb::StoreHeartbeatResponse>) -> FullStores {
+    let ids = |ids: &[u64]| ids.iter().copied().map(StoreId).collect();
+    answer.map_or_else(FullStores::default, |it| FullStores {
+        all: ids(&it.full_store_ids),
+        cramped: ids(&it.cramped_store_ids),
+    })
 }
 
 /// Converts unreachable stores for a heartbeat, longest outage first.
