@@ -141,6 +141,15 @@ async fn each_administrative_redis_command_and_each_refusal_is_recorded() {
         assert!(actions.iter().all(|it| it.starts_with(&command)), "{row}");
     }
 
+    let starts = secured
+        .audit_lines()
+        .into_iter()
+        .filter(|it| it["event"] == "start");
+    assert_eq!(
+        starts.count(),
+        changes.iter().filter(|it| it.starts_with("FLUSH")).count()
+    );
+
     let broken = format!("function load \"#!lua name=broken\\nlocal a '{VALUE}' {VALUE}\"");
     assert!(secured.redis("admin", &broken).await.contains(VALUE));
     secured.await_change("FUNCTION LOAD broken").await;

@@ -71,24 +71,32 @@ pub(super) struct Audit {
 }
 
 impl AuditEntry {
+    /// Writes a further line now, for a change in many steps that a crash could leave half done.
+    pub fn record_start(&self) {
+        self.write("start", None);
+    }
+
     /// Writes the line, with the error if the change failed.
     pub fn end(mut self, error: Option<&str>) {
         self.error = error.map(str::to_owned);
+    }
+
+    fn write(&self, event: &str, error: Option<&str>) {
+        let Some(file) = &self.session.guard.audit.file else {
+            return;
+        };
+        let (user, action) = (self.session.name(), truncate_action(&self.action));
+        if self.kind == ChangeKind::Administrative {
+            tracing::info!(user, action, error, "administrative {event}");
+        }
+        let line = new_line(event, Some(self.session.address), user, action, error);
+        file.enqueue(|queue| queue.push_change(self.kind, &line));
     }
 }
 
 impl Drop for AuditEntry {
     fn drop(&mut self) {
-        let (session, error) = (&self.session, self.error.as_deref());
-        let Some(file) = &session.guard.audit.file else {
-            return;
-        };
-        let (user, action) = (session.name(), truncate_action(&self.action));
-        if self.kind == ChangeKind::Administrative {
-            tracing::info!(user, action, error, "administrative change");
-        }
-        let line = new_line("change", Some(session.address), user, action, error);
-        file.enqueue(|queue| queue.push_change(self.kind, &line));
+        self.write("change", self.error.as_deref());
     }
 }
 

@@ -17,7 +17,12 @@ pub(crate) struct AuditedCall(Option<Box<AuditEntry>>);
 impl AuditedCall {
     pub(crate) fn begin(call: &Call, caller: &Session) -> AuditedCall {
         let begin = |action| Box::new(caller.begin_change(ChangeKind::Administrative, action));
-        AuditedCall(describe(call).map(begin))
+        let entry = describe(call).map(begin);
+        // The leaders record each region's part only under this store's name.
+        if let (Some(entry), Call::Flush(_)) = (&entry, call) {
+            entry.record_start();
+        }
+        AuditedCall(entry)
     }
 
     pub(crate) fn end(self, call: &Call, reply: &Reply) {
