@@ -53,7 +53,7 @@ impl RuleSummary {
         };
         RuleSummary {
             name: rule.name(),
-            prefix: rule.prefix.escape_ascii().to_string(),
+            prefix: tinykv_keys::escaped(&rule.prefix),
             replicas: rule.replicas.unwrap_or(0),
             leaders: rule.leaders.to_string(),
             required: rule.required.to_string(),

@@ -39,7 +39,7 @@ pub(super) fn encode(
 ) -> fmt::Result {
     let mut known = Vec::new();
     for (rule, usage) in view.usage_by_rule(now) {
-        let label = rule.prefix.escape_ascii().to_string();
+        let label = tinykv_keys::escaped(&rule.prefix);
         known.extend(usage.filter(|_| !label.is_empty()).map(|it| (label, it)));
     }
     for (name, help, value) in GAUGES {

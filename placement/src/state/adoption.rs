@@ -49,7 +49,7 @@ impl Adoption {
             ));
         }
         for prefix in missing_prefixes(own, primary) {
-            let text = format!("release prefix `{}`", prefix.escape_ascii());
+            let text = format!("release prefix `{}`", tinykv_keys::escaped(&prefix));
             wanted.push((Command::ReleasePrefix { prefix }, text));
         }
         for ((name, old), (_, value)) in
@@ -61,7 +61,7 @@ impl Adoption {
             }
         }
         for prefix in missing_prefixes(primary, own) {
-            let text = format!("keep prefix `{}`", prefix.escape_ascii());
+            let text = format!("keep prefix `{}`", tinykv_keys::escaped(&prefix));
             wanted.push((Command::KeepPrefix { prefix }, text));
         }
         for (prefix, rule) in rules.iter().filter(|it| own_rules.get(it.0) != Some(it.1)) {

@@ -135,7 +135,7 @@ impl Restoration {
         for prefix in saved.kept_prefixes.iter().cloned() {
             if !current.kept_prefixes.iter().any(|it| *it == prefix) {
                 self.additions
-                    .push(format!("keep prefix `{}`", prefix.escape_ascii()));
+                    .push(format!("keep prefix `{}`", tinykv_keys::escaped(&prefix)));
                 self.commands.push(Command::KeepPrefix { prefix });
             }
         }

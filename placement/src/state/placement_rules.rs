@@ -48,7 +48,7 @@ impl PlacementRule {
         if self.prefix.is_empty() {
             "the cluster's rule".to_owned()
         } else {
-            format!("the rule for `{}`", self.prefix.escape_ascii())
+            format!("the rule for `{}`", tinykv_keys::escaped(&self.prefix))
         }
     }
 

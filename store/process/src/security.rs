@@ -45,7 +45,7 @@ pub use denial::Denial;
 pub use handshake::AcceptedConnection;
 pub use redis_port::RedisPortArgs;
 pub use saved_policy::save_policy;
-pub use session::{Session, display_key};
+pub use session::Session;
 
 /// A connection that must authenticate is closed if it has not done so within this time.
 pub const AUTH_TIMEOUT: Duration = Duration::from_secs(5);

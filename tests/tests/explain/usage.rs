@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tinykv_cluster::health::{leading_member, overview};
+use tinykv_cluster::resp::Connection;
 use tinykv_cluster::{Cluster, http};
 
 use super::{client, ctl, items, number, planned, until};
@@ -19,15 +20,15 @@ async fn a_prefix_shows_its_own_keys_or_nothing_also_under_a_new_leader() {
         .await
         .expect("started");
     let client = client(&cluster);
-    for (prefix, count) in [("shop/", 20), ("shop/\"carts/", 10), ("shopping/", 40)] {
+    for (prefix, count) in [("shop/", 20), ("shop/\"café/", 10), ("shopping/", 40)] {
         for index in 0..count {
             let put = client.put(format!("{prefix}{index}"), vec![b'v'; 1000]);
             put.await.expect("written");
         }
     }
-    cluster.json("rule set --prefix shop/\"carts/ --replicas 1");
+    cluster.json("rule set --prefix shop/\"café/ --replicas 1");
     // A rule without parts changes no other.
-    for prefix in ["shop/", "shop/\"carts/"] {
+    for prefix in ["shop/", "shop/\"café/"] {
         cluster.json(&format!("rule set --prefix {prefix}"));
     }
 
@@ -47,11 +48,41 @@ async fn a_prefix_shows_its_own_keys_or_nothing_also_under_a_new_leader() {
         let metrics = metrics.expect("served");
         for line in [
             r#"tinykv_placement_prefix_keys{prefix="shop/"} 30"#,
-            r#"tinykv_placement_prefix_keys{prefix="shop/\\\"carts/"} 10"#,
+            r#"tinykv_placement_prefix_keys{prefix="shop/\"café/"} 10"#,
         ] {
             assert!(metrics.contains(line), "{line} is not in {metrics}");
         }
         cluster.kill(leader).expect("killed");
         cluster.start(leader).expect("started");
     }
+}
+
+#[tokio::test]
+async fn the_reads_of_a_prefix_include_those_that_followers_serve() {
+    let started = tinykv_cluster::scenario::start(planned(1, 3)).await;
+    let cluster = started.expect("started");
+    // The first store leads all regions, and each store reads only the prefix with its number.
+    for store in 0..3 {
+        let put = client(&cluster)
+            .put(format!("{store}/key"), vec![b'v'; 10_000])
+            .await;
+        put.expect("written");
+        cluster.json(&format!("rule set --prefix {store}/"));
+    }
+    for store in &cluster.stores()[1..] {
+        cluster.json(&format!("store evict-leader {store} --wait"));
+    }
+    let open = |address: &String| Connection::open(address).expect("a connection");
+    let mut connections = Vec::from_iter(cluster.resp().iter().map(open));
+    until("all reads are counted", async || {
+        for (store, connection) in connections.iter_mut().enumerate() {
+            connection
+                .call(&["GET", &format!("{store}/key")])
+                .expect("a reply");
+        }
+        let usages = usages(&cluster).await.unwrap_or_default();
+        let is_read = |it: &&Value| it["read_bytes_per_second"].as_u64() > Some(1_000);
+        usages.iter().filter(is_read).count() == 3
+    })
+    .await;
 }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+pub use tinykv_keys::escaped;
+
 /// The text encoding of keys, and of printed values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -49,41 +51,12 @@ pub fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// Escapes bytes into readable text. The encoding is reversible.
-pub fn escaped(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '\\' => text.push_str("\\\\"),
-                '\n' => text.push_str("\\n"),
-                '\t' => text.push_str("\\t"),
-                '\r' => text.push_str("\\r"),
-                c if c.is_control() => {
-                    let mut utf8 = [0; 4];
-                    escape_bytes(&mut text, c.encode_utf8(&mut utf8).as_bytes());
-                }
-                c => text.push(c),
-            }
-        }
-        escape_bytes(&mut text, chunk.invalid());
-    }
-    text
-}
-
 /// Truncates a printed key to 40 characters for use in a table column.
 pub fn truncate_key(text: &str) -> String {
     const WIDTH: usize = 40;
     match text.char_indices().nth(WIDTH) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
-    }
-}
-
-fn escape_bytes(text: &mut String, bytes: &[u8]) {
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "\\x{byte:02x}");
     }
 }
 

@@ -385,7 +385,7 @@ impl fmt::Display for DisplayKey<'_> {
         } else {
             ""
         };
-        write!(f, "`{}{more}`", shown.escape_ascii())
+        write!(f, "`{}{more}`", tinykv_keys::escaped(shown))
     }
 }
 

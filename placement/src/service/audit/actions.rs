@@ -234,7 +234,7 @@ fn store(id: u64) -> String {
 }
 
 fn quoted(key: &[u8]) -> String {
-    format!("`{}`", key.escape_ascii())
+    format!("`{}`", tinykv_keys::escaped(key))
 }
 
 fn list(items: impl IntoIterator<Item: ToString>) -> String {

@@ -209,7 +209,7 @@ fn check_undivided(rule: &PlacementRule, kept: &Bytes) -> Result<(), Refusal> {
         refuse(format!(
             "{} needs a split among the keys of `{}`, which `region keep` forbids",
             rule.name(),
-            kept.escape_ascii()
+            tinykv_keys::escaped(kept)
         ))
     } else {
         Ok(())

@@ -113,6 +113,16 @@ impl fmt::Display for Level {
     }
 }
 
+/// Formats the beginning of a key for a denial or the audit log, or returns `if_empty`.
+pub fn display_key(key: &[u8], if_empty: &str) -> String {
+    const BYTES_MAX: usize = 64;
+    match key.len() {
+        0 => if_empty.to_owned(),
+        1..=BYTES_MAX => format!("`{}`", tinykv_keys::escaped(key)),
+        _ => format!("`{}…`", tinykv_keys::escaped(&key[..BYTES_MAX])),
+    }
+}
+
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |bytes: &[u8]| match str::from_utf8(bytes) {

@@ -18,7 +18,7 @@ mod policy;
 mod throttle;
 
 pub use change::{Change, Grantee, Refusal};
-pub use grant::{Family, Grant, Level, Scope};
+pub use grant::{Family, Grant, Level, Scope, display_key};
 pub use login::{Login, SECRET_BYTES_MAX, SecretHash};
 pub use policy::{Policy, Rights, User};
 pub use throttle::Throttle;

@@ -5,12 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, SecretHash};
+use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, SecretHash, display_key};
 
 use super::{AuditEntry, ChangeKind, Denial, Guard};
-
-/// Maximum number of key bytes shown in a denial.
-const KEY_BYTES_SHOWN: usize = 64;
 
 /// A caller of this process. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -237,15 +234,6 @@ impl Session {
                 .map(Some)
                 .ok_or_else(|| Denial::UnknownUser(name.to_string())),
         }
-    }
-}
-
-/// Formats the beginning of a key for a message, or returns `if_empty`.
-pub fn display_key(key: &[u8], if_empty: &str) -> String {
-    match key.len() {
-        0 => if_empty.to_owned(),
-        1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),
-        _ => format!("`{}…`", key[..KEY_BYTES_SHOWN].escape_ascii()),
     }
 }
 

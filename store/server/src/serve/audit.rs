@@ -1,6 +1,7 @@
 //! The audit lines of the calls that delete, replace or copy whole ranges of keys (P4).
 
-use tinykv_process::security::{AuditEntry, ChangeKind, Session, display_key};
+use tinykv_access::display_key;
+use tinykv_process::security::{AuditEntry, ChangeKind, Session};
 use tinykv_proto::backup::{self, Family};
 
 /// Begins the line of a range delete. `keys` names the key space, as in `raw keys`.
@@ -14,7 +15,7 @@ pub(crate) fn restore(session: &Session, it: &backup::RestoreFileRequest) -> Opt
     let file = it.file.as_ref().filter(|_| it.writes)?;
     let mut action = format!("restore {}/data/{}", it.url, file.sha256);
     if !it.prefix.is_empty() || !it.new_prefix.is_empty() {
-        let [prefix, new_prefix] = [&it.prefix, &it.new_prefix].map(|it| it.escape_ascii());
+        let [prefix, new_prefix] = [&it.prefix, &it.new_prefix].map(|it| tinykv_keys::escaped(it));
         action += &format!(" from the prefix `{prefix}` to the prefix `{new_prefix}`");
     }
     Some(session.begin_change(ChangeKind::Administrative, action))

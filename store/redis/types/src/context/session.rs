@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tinykv_keys::{Database, KEY_BYTES_MAX, LimitError};
+use tinykv_keys::{Database, KEY_BYTES_MAX, LimitError, escaped};
 use tinykv_mutants::{Mutant, planted};
 
 use crate::failure::{Failure, Outcome, error, error_with_code};
@@ -148,7 +148,7 @@ pub(crate) fn raw_key(database: Database, word: &Bytes) -> Outcome<Bytes> {
 fn key_excerpt(key: &[u8], if_empty: &str) -> String {
     match key.len() {
         0 => if_empty.to_owned(),
-        1..=EXCERPT_BYTES_MAX => format!("`{}`", key.escape_ascii()),
-        _ => format!("`{}…`", key[..EXCERPT_BYTES_MAX].escape_ascii()),
+        1..=EXCERPT_BYTES_MAX => format!("`{}`", escaped(key)),
+        _ => format!("`{}…`", escaped(&key[..EXCERPT_BYTES_MAX])),
     }
 }
