@@ -126,15 +126,13 @@ impl Export {
 
     async fn execute(self, global: &Global) -> Result<(), Failure> {
         let Some((address, range)) = self.redis_destination(global)? else {
-            return match self.mistaken_file() {
+            match self.mistaken_file() {
                 // No program reads a terminal, so none can depend on this.
-                Some(advice) if io::stdout().is_terminal() => Err(Failure::Refused(advice)),
-                advice => {
-                    let written = self.write_file(global).await;
-                    advice.inspect(|it| output::print_note(it));
-                    written
-                }
-            };
+                Some(advice) if io::stdout().is_terminal() => return Err(Failure::Refused(advice)),
+                Some(advice) => output::print_note(&advice),
+                None => {}
+            }
+            return self.write_file(global).await;
         };
         if self.kind.txn || self.data_dir.is_some() || self.records.is_some() {
             return Err(Failure::Refused(

@@ -25,24 +25,29 @@ impl Sink {
         let Some(path) = path else {
             return Ok(Sink::Stdout(io::stdout()));
         };
-        match path.metadata() {
+        let former = match path.metadata() {
             Ok(metadata) if metadata.is_dir() => return Err(ErrorKind::IsADirectory.into()),
             Ok(metadata) if !metadata.is_file() => {
                 return Ok(Sink::Special(File::options().write(true).open(path)?));
             }
             Ok(_) if !replace => return Err(already_exists_error()),
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Ok(metadata) => Some(metadata.permissions()),
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(error),
-        }
-        // Use the usual permissions of a new file: 0666, restricted by the umask.
+        };
+        // A symbolic link stays, and its target is replaced.
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        // A replaced file keeps its permissions. A new one gets 0666, restricted by the umask.
         let file = tempfile::Builder::new()
             .prefix(".export-")
-            .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(parent_dir(path))?;
+            .permissions(former.clone().unwrap_or(Permissions::from_mode(0o666)))
+            .tempfile_in(parent_dir(&path))?;
+        if let Some(permissions) = former {
+            let _some_file_systems_have_none = file.as_file().set_permissions(permissions);
+        }
         Ok(Sink::Temporary {
             file,
-            path: path.to_owned(),
+            path,
             replace,
         })
     }
@@ -142,6 +147,19 @@ mod tests {
         assert_eq!(std::fs::read(&path).expect("a file"), b"old");
         export(&path, true, "new").expect("written");
         assert_eq!(std::fs::read(&path).expect("a file"), b"new");
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_permissions_and_its_links() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [path, link] = ["records.tsv", "latest.tsv"].map(|it| folder.path().join(it));
+        export(&path, false, "old").expect("written");
+        std::fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("closed");
+        std::os::unix::fs::symlink(&path, &link).expect("linked");
+        export(&link, true, "new").expect("written");
+        assert_eq!(std::fs::read(&path).expect("a file"), b"new");
+        let mode = path.metadata().expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
     }
 
     #[test]
