@@ -9,7 +9,7 @@ use super::{Decompressed, Lookahead, Problem};
 /// Maximum size of a list, after decompression.
 const LIST_BYTES_MAX: usize = 64 << 20;
 
-/// Reads all keys of a list in UTF-8 or UTF-16, which may be compressed. Empty lines are skipped.
+/// Reads all keys of a list in UTF-8 or UTF-16, which may be compressed. Blank lines are skipped.
 ///
 /// # Errors
 /// The input cannot be read, is too long, or has a line that is not a key in `format`.
@@ -37,12 +37,24 @@ pub fn read_keys(
             Err(r"not UTF-8: convert the file, or write such bytes as \xNN".to_owned())
         } else if line.contains('\t') {
             Err(r"a line has one key and no value: write a tab in a key as \t".to_owned())
+        } else if line == "[" || line.starts_with("{\"") || is_quoted(line) {
+            Err(
+                r"a list has plain keys, not JSON or CSV: if this is a key, begin it with \xNN"
+                    .to_owned(),
+            )
         } else {
             format.parse(line)
         };
         key.map_err(|what| Problem::at(number, None, what))
     };
-    lines.filter(|it| !it.1.is_empty()).map(parse).collect()
+    lines
+        .filter(|it| !it.1.trim().is_empty())
+        .map(parse)
+        .collect()
+}
+
+fn is_quoted(line: &str) -> bool {
+    line.len() > 1 && line.starts_with('"') && line.trim_end_matches(',').ends_with('"')
 }
 
 #[cfg(test)]
@@ -60,7 +72,7 @@ mod tests {
         let utf16 = "\u{feff}é b\r\na\\xff\r\n".encode_utf16();
         for file in [
             "é b\na\\xff".into(),
-            "\u{feff}é b\r\n\r\na\\xff\r\n".into(),
+            "\u{feff}é b\r\n \r\na\\xff\r\n".into(),
             "é b\ra\\xff\r".into(),
             Vec::from_iter(utf16.flat_map(u16::to_le_bytes)),
         ] {
@@ -70,7 +82,13 @@ mod tests {
 
     #[test]
     fn a_line_that_is_not_a_key_is_named() {
-        for file in [&b"a\n\nb\tvalue\n"[..], b"a\r\nb\r\n\xe9\r\n", b"a\nb\n\\q"] {
+        for file in [
+            &b"a\n\nb\tvalue\n"[..],
+            b"a\r\nb\r\n\xe9\r\n",
+            b"a\nb\n\\q",
+            b"\n\n[\n",
+            b"a\nb\n\"c\"",
+        ] {
             assert!(
                 read(file).is_err_and(|it| it.contains("line 3")),
                 "{file:?}"

@@ -323,7 +323,7 @@ async fn wait_for_operator(
         }
         if patience.is_some_and(|patience| began.elapsed() >= patience) {
             return Err(Failure::Unreachable(format!(
-                "operator {id} is not done after {:?}, at step {shown} of {}: {}; it continues, see \
+                "operator {id} is not done after {:.1?}, at step {shown} of {}: {}; it continues, see \
                  `operator list`",
                 began.elapsed(),
                 operator.steps.len(),

@@ -58,7 +58,10 @@ struct Batch {
 }
 
 impl Split {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+    pub(crate) async fn run(mut self, global: &Global) -> Result<(), Failure> {
+        if self.keys == ["-"] && self.file.is_none() {
+            self.file = self.keys.pop().map(PathBuf::from);
+        }
         let keys = self.read_keys(global)?;
         let region = match &self.region {
             Some(region) => Some(region.id(global).await?),
@@ -66,7 +69,18 @@ impl Split {
         };
         match (keys, region) {
             (None, Some(id)) => operate::submit(global, request(id, &[]), self.waiting).await,
-            (Some(keys), _) if !keys.is_empty() => self.split_at(global, keys, region).await,
+            (Some(keys), _) if !keys.is_empty() => {
+                let has_several = keys.len() > 1;
+                match self.split_at(global, keys, region).await {
+                    Err(Failure::Unreachable(why)) if has_several => {
+                        Err(Failure::Unreachable(format!(
+                            "{why}\nsome keys may remain: run the same command again to split at them"
+                        )))
+                    }
+                    outcome => outcome,
+                }
+            }
+            _ if self.file.is_some() => Err(Failure::Refused("the list has no keys".to_owned())),
             _ => Err(Failure::Refused(
                 "name the keys to split at, give --file, or give --region to split that region in \
                  the middle"
