@@ -70,6 +70,12 @@ async fn a_secret_in_place_of_its_file_is_not_repeated() {
         (
             "UNUSED",
             "",
+            format!("status -u https://admin:{SECRET}@127.0.0.1:1"),
+        ),
+        ("UNUSED", "", format!("user password admin {SECRET}")),
+        (
+            "UNUSED",
+            "",
             format!("status --user a --password-file {SECRET}"),
         ),
         (

@@ -81,6 +81,12 @@ impl ProfileArgs {
     /// Returns the applicable profile, overridden by flags and the environment. An explicit
     /// identity replaces the profile's identity entirely.
     pub fn resolve(&self, placement: &[String]) -> Result<Profile, Failure> {
+        // Errors and saved profiles show the addresses.
+        if placement.iter().any(|it| it.contains('@')) {
+            return Err(refused(
+                "an address takes no user or password: give --user or --token-file",
+            ));
+        }
         let (name, saved) = self.saved_profile(placement)?.unzip();
         let saved = saved.unwrap_or_default();
         let secret = |file: &Option<PathBuf>, variable| match file {

@@ -23,7 +23,7 @@ const SYNONYMS: [(&str, &[&str]); 8] = [
 
 /// Pairs of an alias and its translation. `#…` matches a number and `$…` matches any word. Flags
 /// may follow an alias.
-const ALIASES: [(&str, &str); 40] = [
+const ALIASES: [(&str, &str); 43] = [
     ("health", "status"),
     ("region #r", "region show #r"),
     ("region key $k", "region find $k"),
@@ -77,6 +77,9 @@ const ALIASES: [(&str, &str); 40] = [
     ("archive restore $u", "restore $u"),
     ("rule add", "rule set"),
     ("config get", "config show"),
+    ("config get $n", "config show"),
+    ("import --file $f", "import $f"),
+    ("region keep --prefix $k", "region keep $k"),
     // `get`, `del` and `watch` take the key first.
     ("scan $k --prefix", "scan --prefix $k"),
     ("txn scan $k --prefix", "txn scan --prefix $k"),

@@ -171,6 +171,17 @@ pub(crate) fn hint(error: &clap::Error) -> Option<String> {
     let nouns = Vec::from_iter(nouns.map(|it| format!("`tinykv-ctl {} {word}`", it.get_name())));
     let usage = error.get(ContextKind::Usage).map(ToString::to_string);
     let noun = usage.as_deref().and_then(|it| it.split_whitespace().nth(2));
+    // The word may be the password, so it is not repeated.
+    if usage
+        .as_deref()
+        .is_some_and(|it| it.contains(" user password "))
+        && !word.starts_with('-')
+    {
+        return Some(
+            "tinykv-ctl: `user password NAME` reads the password from a prompt or standard input"
+                .to_owned(),
+        );
+    }
     let is_meant = |(of, verbs, _): &&(&str, &str, &str)| {
         noun == Some(of) && verbs.split(' ').any(|it| it == word)
     };
