@@ -31,6 +31,8 @@ fn every_command_and_flag_of_every_version_is_still_there() {
                 "move [OPTIONS] --from <STORE> --to <STORE>",
                 "move [OPTIONS]",
             );
+            let parts = " <--leaders <LEVEL=VALUE,…>|--replicas <N>|--require <LEVEL=VALUE,…>>";
+            let required = required.replace(parts, "");
             assert!(
                 arguments(now).starts_with(&arguments(&required)),
                 "{command}: `{usage}` became `{now}`"

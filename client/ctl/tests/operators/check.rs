@@ -132,7 +132,7 @@ async fn check_covers_only_the_selected_regions() {
             "the range is empty: --from must be below --to",
         ),
         (&["check", "2", "--all"], "cannot be used with"),
-        (&["check", "0"], "0 is not in 1.."),
+        (&["check", "0"], "give a region's id, or a key in it"),
     ] {
         let ran = fake.ctl(arguments).await;
         assert_eq!(ran.code, Some(1), "{ran:?}");

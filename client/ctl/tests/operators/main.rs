@@ -473,7 +473,7 @@ async fn ctl(member: &str, arguments: &[&str]) -> Ran {
 #[tokio::test]
 async fn split_with_wait_prints_its_steps_and_result() {
     let fake = Fake::start().await;
-    let ran = fake.ctl(&["region", "split", "k", "--wait"]).await;
+    let ran = fake.ctl(&["region", "split", "j", "--wait"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert_eq!(ran.out, "split region 2 success, left: 2, right: 4\n");
     let steps: Vec<String> = STEPS
@@ -483,11 +483,11 @@ async fn split_with_wait_prints_its_steps_and_result() {
         .collect();
     assert_eq!(ran.err.lines().collect::<Vec<_>>(), steps);
     let order = fake.world().orders[0].clone();
-    assert_eq!((order.region_id, order.key.as_ref()), (0, &b"k"[..]));
+    assert_eq!((order.region_id, order.key.as_ref()), (0, &b"j"[..]));
     let Some(Action::Split(split)) = order.action else {
         panic!("a split: {order:?}");
     };
-    assert_eq!(split.keys, ["k"]);
+    assert_eq!(split.keys, ["j"]);
 }
 
 #[tokio::test]
@@ -572,7 +572,7 @@ async fn hot_regions_are_sorted_by_the_selected_load() {
 #[tokio::test]
 async fn without_wait_a_command_returns_once_its_operator_is_admitted() {
     let fake = Fake::start().await;
-    let ran = fake.ctl(&["region", "split", "k"]).await;
+    let ran = fake.ctl(&["region", "split", "j"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert!(ran.out.starts_with("operator 12 has started"), "{ran:?}");
     let ran = fake.ctl(&["-o", "json", "region", "split", "k"]).await;
@@ -593,9 +593,9 @@ async fn without_wait_a_command_returns_once_its_operator_is_admitted() {
 #[tokio::test]
 async fn a_placement_refusal_is_printed_verbatim() {
     let fake = Fake::start().await;
-    let sentence = "region 2 begins at this key; give one inside it";
+    let sentence = "region 2 is short of a replica";
     fake.world().refusal = Some(sentence);
-    let ran = fake.ctl(&["region", "split", "b", "--wait"]).await;
+    let ran = fake.ctl(&["region", "split", "j", "--wait"]).await;
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert_eq!(ran.err, format!("tinykv-ctl: {sentence}\n"));
     assert_eq!(fake.world().orders.len(), 1, "an order is given once");
