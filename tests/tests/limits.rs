@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use tinykv_cluster::Placements;
 use tinykv_cluster::health::wait_until_replicated;
 use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
 
@@ -86,6 +87,10 @@ fn a_playground_keeps_running_without_its_terminal() {
     let mut playground = Playground(command.spawn().expect("starts"));
     drop((playground.0.stdout.take(), playground.0.stderr.take()));
     let placement = [format!("127.0.0.1:{}", 2379 + offset)];
-    within_limit(wait_until_replicated(&placement, 1, TIME_LIMIT));
+    within_limit(wait_until_replicated(
+        &Placements::new(&placement),
+        1,
+        TIME_LIMIT,
+    ));
     assert_eq!(playground.stop(), Some(0), "it stops in order");
 }

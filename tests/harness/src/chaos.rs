@@ -38,6 +38,7 @@ pub use copier::CopyReport;
 pub use judge::Report;
 pub use nemesis::Nemesis;
 
+use crate::Placements;
 use crate::draw::AllocationLoad;
 use crate::health::{wait_until_healthy, wait_until_replicated};
 use crate::network::{self, Network};
@@ -47,7 +48,7 @@ use tinykv_checker::{self as checker, Action};
 use auditor::Auditor;
 use copier::Copier;
 use fleet::{Fleet, STORES};
-use load::{DISK_FULL, History, Load, PARTS, client_of, probe_key, split_keys};
+use load::{DISK_FULL, History, Load, PARTS, probe_key, split_keys};
 use nemesis::{FaultContext, FaultStats};
 use serializability::Serializability;
 use tellers::Tellers;
@@ -331,9 +332,9 @@ impl Run<'_> {
     }
 
     /// Returns the time until every part of the key space accepts a write.
-    async fn recover(&self, placements: &[String]) -> Result<Duration, String> {
+    async fn recover(&self, placements: &Placements) -> Result<Duration, String> {
         let begin = Instant::now();
-        let client = client_of(placements, self.options.recovery_limit);
+        let client = placements.raw_client(self.options.recovery_limit);
         let mut writes = JoinSet::new();
         for part in 0..PARTS {
             let (client, history) = (client.clone(), Arc::clone(self.history));

@@ -14,6 +14,8 @@ use tinykv_proto::pdpb::{AllocIdRequest, TsoRequest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::Placements;
+
 /// Response timeout, after which the leader is looked up again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,7 +49,7 @@ pub struct AllocationLoad {
 
 impl AllocationLoad {
     /// Starts allocating from the current leader, sleeping for `pause` after each timestamp and id.
-    pub fn start(placements: &[String], pause: Duration) -> AllocationLoad {
+    pub fn start(placements: &Placements, pause: Duration) -> AllocationLoad {
         let stop = Arc::new(AtomicBool::new(false));
         let ahead_ms_max = Arc::new(AtomicU64::new(0));
         let drawer = Allocator {
@@ -60,7 +62,7 @@ impl AllocationLoad {
             stats: AllocationStats::default(),
         };
         let mut task = JoinSet::new();
-        task.spawn(drawer.allocate(placements.to_vec()));
+        task.spawn(drawer.allocate(placements.clone()));
         AllocationLoad {
             stop,
             ahead_ms_max,
@@ -102,8 +104,8 @@ struct Allocator {
 }
 
 impl Allocator {
-    async fn allocate(mut self, members: Vec<String>) -> Result<AllocationStats, String> {
-        let link = Link::new(&members, ANSWER_TIMEOUT);
+    async fn allocate(mut self, members: Placements) -> Result<AllocationStats, String> {
+        let link = Link::new_with(&members, ANSWER_TIMEOUT, members.credentials().clone());
         while !self.stopped() {
             if let Ok(leader) = link.leader().await {
                 self.allocate_from(&link, leader).await?;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tokio::time::{Instant, interval, timeout};
 
-use super::{Cluster, Node, http};
+use super::{Cluster, Node, Placements, http};
 
 /// Interval between polls of the cluster's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -14,12 +13,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the overview from the first placement member that responds without an error.
-pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
-    for address in placements {
+pub async fn overview(placements: &Placements) -> Option<OverviewResponse> {
+    for address in placements.iter() {
         let look = async {
-            let mut client = PlacementClient::connect(format!("http://{address}"))
-                .await
-                .ok()?;
+            let mut client = placements.connect(address).await?;
             let request = OverviewRequest {
                 with_regions: true,
                 ..OverviewRequest::default()
@@ -45,7 +42,7 @@ pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
 /// # Errors
 /// The timeout expired. The message describes the last observed state.
 pub async fn wait_until_replicated(
-    placements: &[String],
+    placements: &Placements,
     stores: usize,
     limit: Duration,
 ) -> Result<OverviewResponse, String> {

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use tinykv_proto::placement::OverviewResponse;
 use tokio::task::JoinSet;
 
-use crate::Cluster;
 use crate::health::wait_until_replicated;
 use crate::operator::{move_peer, region_of, split_in_batches, transfer_leader};
+use crate::{Cluster, Placements};
 
 /// The store arguments that keep regions from splitting under load.
 pub const NO_LOAD_SPLITS: [&str; 4] = ["--region-split-qps", "0", "--region-split-flow", "0"];
@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// The regions that hold a benchmark's keys.
 #[derive(Debug)]
 pub struct Layout {
-    placements: Vec<String>,
+    placements: Placements,
     /// The ids of the stores, in the order of the ranges that they lead.
     stores: Vec<u64>,
     /// The first key of each cell.

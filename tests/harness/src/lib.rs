@@ -28,6 +28,7 @@ pub mod network;
 pub mod operator;
 pub mod packages;
 mod pause;
+mod placements;
 mod ports;
 pub mod records;
 pub mod relocation;
@@ -46,9 +47,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use tinykv_client::Credentials;
+
 pub use fake_clock::FakeClock;
 pub use group::ControlGroup;
 pub use pause::pause_between_polls;
+pub use placements::Placements;
 pub use ports::free_ports;
 pub use site::{Output, Site};
 pub use skip::skip;
@@ -73,6 +77,8 @@ pub struct Cluster {
     stores: Vec<Process>,
     /// The Redis protocol address of each store.
     resp: Vec<String>,
+    /// The identity of the harness's own calls.
+    credentials: Credentials,
 }
 
 #[derive(Debug)]
@@ -193,15 +199,19 @@ impl Cluster {
             placements,
             stores,
             resp,
+            credentials: Credentials::default(),
         })
     }
 
     /// Returns the addresses of the placement members.
-    pub fn placements(&self) -> Vec<String> {
-        self.placements
-            .iter()
-            .map(|process| process.address.clone())
-            .collect()
+    pub fn placements(&self) -> Placements {
+        let addresses = Vec::from_iter(self.placements.iter().map(|it| it.address.clone()));
+        Placements::new(&addresses).with_credentials(self.credentials.clone())
+    }
+
+    /// Sets the credentials that [`Cluster::placements`] returns.
+    pub fn set_credentials(&mut self, credentials: Credentials) {
+        self.credentials = credentials;
     }
 
     /// Returns the addresses of the stores.

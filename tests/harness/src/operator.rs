@@ -7,14 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_placement::schedule::SPLIT_KEYS_MAX;
 use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{
     AddOperatorRequest, ListOperatorsRequest, MergeInto, MovePeer, OperatorStatus,
     OverviewResponse, RegionStatus, SplitAtKeys, TransferLeaderTo,
 };
 use tokio::time::{Instant, interval, timeout};
-use tonic::transport::Channel;
 
+use super::Placements;
 use super::health::overview;
 
 /// Interval between progress checks.
@@ -27,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// # Errors
 /// The timeout expired before a region started at one of the keys. The message includes the last
 /// known cause.
-pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Result<(), String> {
+pub async fn split(placements: &Placements, keys: &[&str], limit: Duration) -> Result<(), String> {
     let deadline = Instant::now() + limit;
     for key in keys {
         let key = Bytes::from((*key).to_owned());
@@ -56,7 +55,7 @@ pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Res
 /// # Errors
 /// No region ends at the key, or the merge did not complete in time. The message includes the last
 /// known cause.
-pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<(), String> {
+pub async fn merge(placements: &Placements, key: &str, limit: Duration) -> Result<(), String> {
     let before = |whole: &OverviewResponse| {
         let mut regions = whole.regions.iter().filter_map(|it| it.region.as_ref());
         regions.find(|it| it.end_key == key).map(|it| it.id)
@@ -79,7 +78,7 @@ pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<
 /// # Errors
 /// The timeout expired before all splits completed. The message includes the last known cause.
 pub async fn split_in_batches(
-    placements: &[String],
+    placements: &Placements,
     keys: &[Bytes],
     limit: Duration,
 ) -> Result<(), String> {
@@ -112,7 +111,7 @@ pub async fn split_in_batches(
 /// # Errors
 /// The store did not become the leader in time.
 pub async fn transfer_leader(
-    placements: &[String],
+    placements: &Placements,
     key: &str,
     store: u64,
     limit: Duration,
@@ -134,7 +133,7 @@ pub async fn transfer_leader(
 /// # Errors
 /// The move did not complete in time.
 pub async fn move_peer(
-    placements: &[String],
+    placements: &Placements,
     key: &str,
     (from, to): (u64, u64),
     limit: Duration,
@@ -168,7 +167,7 @@ pub fn region_of<'a>(whole: &'a OverviewResponse, key: &str) -> Option<&'a Regio
 /// Repeats a request until the overview satisfies `there`. Placement may reject the request (the
 /// region is busy or has changed, or placement has no leader) or abandon it (a store died midway).
 async fn request_until(
-    placements: &[String],
+    placements: &Placements,
     request: &AddOperatorRequest,
     there: impl Fn(&OverviewResponse) -> bool,
     deadline: Instant,
@@ -195,12 +194,12 @@ async fn request_until(
 
 /// Submits an operator to each member in turn until the leader accepts it.
 async fn submit(
-    placements: &[String],
+    placements: &Placements,
     request: &AddOperatorRequest,
 ) -> Result<OperatorStatus, String> {
     let mut last = "no member takes orders".to_owned();
-    for address in placements {
-        let Some(mut client) = connect(address).await else {
+    for address in placements.iter() {
+        let Some(mut client) = placements.connect(address).await else {
             continue;
         };
         match timeout(REQUEST_TIMEOUT, client.add_operator(request.clone())).await {
@@ -221,7 +220,7 @@ async fn submit(
 
 /// Waits until an operator finishes or the deadline passes, and describes its state.
 async fn wait_for_operator(
-    placements: &[String],
+    placements: &Placements,
     operator: OperatorStatus,
     deadline: Instant,
 ) -> String {
@@ -242,9 +241,9 @@ async fn wait_for_operator(
     format!("{} is still at work: {step:?}", status.kind)
 }
 
-async fn find(placements: &[String], id: u64) -> Option<OperatorStatus> {
-    for address in placements {
-        let Some(mut client) = connect(address).await else {
+async fn find(placements: &Placements, id: u64) -> Option<OperatorStatus> {
+    for address in placements.iter() {
+        let Some(mut client) = placements.connect(address).await else {
             continue;
         };
         let request = ListOperatorsRequest {
@@ -259,9 +258,4 @@ async fn find(placements: &[String], id: u64) -> Option<OperatorStatus> {
         }
     }
     None
-}
-
-async fn connect(address: &str) -> Option<PlacementClient<Channel>> {
-    let connected = PlacementClient::connect(format!("http://{address}"));
-    timeout(REQUEST_TIMEOUT, connected).await.ok()?.ok()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tinykv_proto::placement::OverviewResponse;
 use tokio::time::{Instant, interval};
 
+use super::Placements;
 use super::health::overview;
 use super::operator::{POLL_INTERVAL, move_peer, region_of, transfer_leader};
 
@@ -18,7 +19,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Errors
 /// No follower became the leader in time.
 pub async fn transfer_to_follower(
-    placements: &[String],
+    placements: &Placements,
     key: &str,
     limit: Duration,
 ) -> Result<u64, String> {
@@ -37,7 +38,7 @@ pub async fn transfer_to_follower(
 /// # Errors
 /// No peer moved in time.
 pub async fn move_to_free_store(
-    placements: &[String],
+    placements: &Placements,
     key: &str,
     preferred: Option<u64>,
     limit: Duration,
@@ -68,7 +69,7 @@ struct Layout {
 /// attempt fetches the layout again, because placement's own moves can permanently invalidate a
 /// choice of stores.
 async fn with_fresh_layout<T>(
-    placements: &[String],
+    placements: &Placements,
     key: &str,
     limit: Duration,
     change: impl AsyncFn(Layout) -> Result<T, String>,

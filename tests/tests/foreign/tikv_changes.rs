@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tikv_client::transaction::ResolveLocksOptions;
 use tikv_client::{Config, TransactionClient};
+use tinykv_cluster::Placements;
 use tinykv_cluster::operator::{merge, split};
 use tinykv_cluster::relocation::move_to_free_store;
 use tinykv_cluster::{Cluster, scenario};
@@ -23,7 +24,7 @@ fn no_money_is_lost_while_regions_split_merge_and_move() {
     });
 }
 
-async fn bank(placements: &[String]) -> Result<(), Box<dyn Error>> {
+async fn bank(placements: &Placements) -> Result<(), Box<dyn Error>> {
     split(placements, &BORDERS, SPLIT_LIMIT).await?;
     let config = Config::default().with_timeout(Duration::from_secs(30));
     let client = TransactionClient::new_with_config(placements.to_vec(), config).await?;
@@ -68,7 +69,7 @@ async fn bank(placements: &[String]) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn change(placements: &[String]) -> Result<(), String> {
+async fn change(placements: &Placements) -> Result<(), String> {
     for at in ["k030", "k110"] {
         split(placements, &[at], SPLIT_LIMIT).await?;
         merge(placements, at, SPLIT_LIMIT).await?;

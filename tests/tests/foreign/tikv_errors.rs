@@ -175,8 +175,8 @@ async fn writes_without_majority(cluster: &mut Cluster, round: u32) -> Result<[S
 
 async fn connect(cluster: &Cluster, timeout: Duration) -> (RawClient, TransactionClient) {
     let config = Config::default().with_timeout(timeout);
-    let raw = RawClient::new_with_config(cluster.placements(), config.clone()).await;
-    let client = TransactionClient::new_with_config(cluster.placements(), config).await;
+    let raw = RawClient::new_with_config(cluster.placements().to_vec(), config.clone()).await;
+    let client = TransactionClient::new_with_config(cluster.placements().to_vec(), config).await;
     (raw.expect("a client"), client.expect("a client"))
 }
 

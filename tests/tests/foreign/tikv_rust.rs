@@ -15,7 +15,7 @@ fn tikv_client_raw_calls_work_across_regions() {
         // The client's default timeout is two seconds, which one fsync can take on a loaded
         // machine.
         let config = Config::default().with_timeout(Duration::from_secs(30));
-        let client = RawClient::new_with_config(cluster.placements(), config).await;
+        let client = RawClient::new_with_config(cluster.placements().to_vec(), config).await;
         let client = client.map_err(|error| error.to_string())?;
         let done = every_call(&client).await;
         done.map_err(|error| format!("{error}\n{}", cluster.logs()))

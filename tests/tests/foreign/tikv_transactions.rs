@@ -19,7 +19,8 @@ fn money_moves_between_regions_and_none_is_lost() {
     let cluster = cluster();
     within_limit(async {
         let config = Config::default().with_timeout(Duration::from_secs(30));
-        let client = TransactionClient::new_with_config(cluster.placements(), config).await;
+        let client =
+            TransactionClient::new_with_config(cluster.placements().to_vec(), config).await;
         let client = client.map_err(|error| error.to_string())?;
         let done = bank(&client).await;
         done.map_err(|error| format!("{error}\n{}", cluster.logs()))

@@ -36,7 +36,7 @@ async fn third_party_clients_access_only_granted_keys() {
     let mut script = Command::new(python);
     script
         .arg(repository("tests/tests/security/clients.py"))
-        .args(secured.cluster.placements())
+        .args(secured.cluster.placements().to_vec())
         .arg(port);
     script
         .current_dir(secured.file("certs"))

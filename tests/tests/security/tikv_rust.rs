@@ -18,7 +18,8 @@ async fn use_keys(secured: &Secured) -> tikv_client::Result<()> {
     let config = Config::default()
         .with_security(authority, certificate, key)
         .with_timeout(PATIENCE);
-    let raw = RawClient::new_with_config(secured.cluster.placements(), config.clone()).await?;
+    let raw =
+        RawClient::new_with_config(secured.cluster.placements().to_vec(), config.clone()).await?;
     raw.put("a/1".to_owned(), "one").await?;
     assert_eq!(
         raw.scan("a/".to_owned().."a0".to_owned(), 9).await?.len(),
@@ -30,7 +31,8 @@ async fn use_keys(secured: &Secured) -> tikv_client::Result<()> {
         .expect_err("not granted");
     assert!(error.to_string().contains("lacks read"), "{error}");
 
-    let client = TransactionClient::new_with_config(secured.cluster.placements(), config).await?;
+    let client =
+        TransactionClient::new_with_config(secured.cluster.placements().to_vec(), config).await?;
     let mut transaction = client.begin_pessimistic().await?;
     transaction.put("a/2".to_owned(), "two").await?;
     transaction.commit().await.map(drop)

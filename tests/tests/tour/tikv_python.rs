@@ -36,7 +36,7 @@ fn run(package: &str, module: &str, script: &str) {
     let script = format!("{}/tests/foreign/{script}", env!("CARGO_MANIFEST_DIR"));
     let output = Command::new(&python)
         .arg(script)
-        .args(cluster.placements())
+        .args(cluster.placements().to_vec())
         .output()
         .expect("it ran a moment ago");
     assert_success(&output, &cluster);

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::load::PREFIX;
 use super::tellers::{ACCOUNT_SUFFIX, connect};
+use crate::Placements;
 
 const RESOLVED_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of a call, and for catching up after the last fault.
@@ -62,7 +63,7 @@ struct Audit {
 
 impl Auditor {
     /// Opens the feed. There must be no transactional keys until then.
-    pub(super) async fn start(placements: &[String], random: Prng) -> Result<Auditor, Failure> {
+    pub(super) async fn start(placements: &Placements, random: Prng) -> Result<Auditor, Failure> {
         let client = connect(placements, LIMIT).await?;
         let keys = Watch::prefix(PREFIX).resolved_every(RESOLVED_INTERVAL);
         let watcher = client.watch(keys).await?;

@@ -11,12 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_client::{Error, Options, RawClient, ReadFrom, Reason};
+use tinykv_client::{Error, RawClient, ReadFrom, Reason};
 use tinykv_env::Prng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use tinykv_checker::{Action, Operation, Outcome, Value};
+
+use crate::Placements;
 
 /// The prefix of the keys of all workloads.
 pub(super) const PREFIX: &str = "c";
@@ -219,11 +221,15 @@ pub(super) struct Load {
 
 impl Load {
     /// Starts the clients.
-    pub(super) fn start(placements: &[String], history: &Arc<History>, random: &mut Prng) -> Load {
+    pub(super) fn start(
+        placements: &Placements,
+        history: &Arc<History>,
+        random: &mut Prng,
+    ) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for client in 0..CLIENTS {
-            let raw = client_of(placements, DEADLINE);
+            let raw = placements.raw_client(DEADLINE);
             for call in 0..CALLS {
                 let caller = Caller {
                     client: raw.clone(),
@@ -249,7 +255,7 @@ impl Load {
     ///
     /// # Errors
     /// A key cannot be read.
-    pub(super) async fn stop(mut self, placements: &[String]) -> Result<(), String> {
+    pub(super) async fn stop(mut self, placements: &Placements) -> Result<(), String> {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(|error| error.to_string())?;
@@ -262,7 +268,7 @@ impl Load {
             .collect();
         keys.sort_unstable();
         keys.dedup();
-        let client = client_of(placements, LAST_DEADLINE);
+        let client = placements.raw_client(LAST_DEADLINE);
         for key in &keys {
             let number = CLIENTS * CALLS;
             if self.history.call(&client, number, key, Action::Get).await == Outcome::DefinitelyNot
@@ -276,11 +282,6 @@ impl Load {
 
 /// Timeout of the final read of a key.
 const LAST_DEADLINE: Duration = Duration::from_secs(30);
-
-/// Returns a client whose calls time out after `deadline`.
-pub(super) fn client_of(placements: &[String], deadline: Duration) -> RawClient {
-    RawClient::new(placements, Options { deadline })
-}
 
 /// A task that makes one call at a time.
 struct Caller {

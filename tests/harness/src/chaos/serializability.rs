@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::tellers::{AUDIT_DEADLINE, DEADLINE, connect};
+use crate::Placements;
 
 /// Each round starts this many transactions together.
 const ROUND_TRANSACTIONS: usize = 4;
@@ -28,7 +29,7 @@ pub(super) struct Serializability {
 
 impl Serializability {
     pub(super) async fn start(
-        placements: &[String],
+        placements: &Placements,
         random: &mut Prng,
     ) -> Result<Serializability, String> {
         let clients = [

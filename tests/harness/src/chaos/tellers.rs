@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::load::PARTS;
+use crate::Placements;
 
 /// The end of every account's key.
 pub(super) const ACCOUNT_SUFFIX: &str = "~account";
@@ -40,7 +41,10 @@ struct Bank {
 }
 
 impl Tellers {
-    pub(super) async fn start(placements: &[String], random: &mut Prng) -> Result<Tellers, String> {
+    pub(super) async fn start(
+        placements: &Placements,
+        random: &mut Prng,
+    ) -> Result<Tellers, String> {
         let bank = Arc::new(Bank {
             history: History::default(),
             accounts: (0..PARTS)
@@ -70,11 +74,11 @@ impl Tellers {
 
     /// Stops the clients, resolves the outcome of every open transaction, and checks the history.
     /// Returns the number of acknowledged commits.
-    pub(super) async fn stop(self, placements: &[String]) -> Result<u64, String> {
+    pub(super) async fn stop(self, placements: &Placements) -> Result<u64, String> {
         let Tellers { bank, tasks } = self;
         bank.is_closing.store(true, Ordering::Relaxed);
         tasks.join_all().await;
-        let leaders = LeaderCalls::new(placements, &tinykv_client::Credentials::default());
+        let leaders = LeaderCalls::new(placements, placements.credentials());
         while let Some((number, transaction)) = bank.history.find_undecided() {
             let primary = Bytes::from(transaction.writes[0].key.clone());
             let call = RegionCall::CheckTxnStatus(CheckTxnStatusRequest {
@@ -237,10 +241,12 @@ impl Bank {
 }
 
 pub(super) async fn connect(
-    placements: &[String],
+    placements: &Placements,
     deadline: Duration,
 ) -> Result<TransactionClient, String> {
-    let options = TransactionOptions::default().deadline(deadline);
+    let options = TransactionOptions::default()
+        .deadline(deadline)
+        .credentials(placements.credentials().clone());
     let client = TransactionClient::connect(placements, options).await;
     client.map_err(|error| error.to_string())
 }

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::Placements;
 use crate::health::overview;
 use crate::operator::{move_peer, region_of, split, transfer_leader};
 
@@ -38,12 +39,12 @@ pub(super) struct Topology {
 
 impl Topology {
     pub(super) fn start(
-        placements: &[String],
+        placements: &Placements,
         history: &Arc<History>,
         mut random: Prng,
     ) -> Topology {
         let (stop, mut stopped) = oneshot::channel();
-        let (placements, history) = (placements.to_vec(), Arc::clone(history));
+        let (placements, history) = (placements.clone(), Arc::clone(history));
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut changes = Changes::default();
@@ -67,7 +68,7 @@ impl Topology {
 }
 
 async fn change(
-    placements: &[String],
+    placements: &Placements,
     history: &History,
     random: &mut Prng,
     changes: &mut Changes,

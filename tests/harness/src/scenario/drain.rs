@@ -14,6 +14,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
+use crate::Placements;
 use crate::health::{overview, store_of, wait_until_replicated};
 use crate::load::client;
 use crate::records::{key, value};
@@ -167,7 +168,7 @@ async fn drain_store(cluster: &Cluster, id: u64) -> Result<(), String> {
 }
 
 async fn until(
-    placements: &[String],
+    placements: &Placements,
     what: &str,
     there: impl Fn(&OverviewResponse) -> bool,
 ) -> Result<OverviewResponse, String> {

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 
 use crate::Cluster;
+use crate::Placements;
 use crate::health::overview;
 use crate::load::client;
 use crate::records::{key, value};
@@ -163,7 +164,7 @@ async fn read_back(client: &RawClient, records: u64) -> Result<u64, String> {
 
 /// Waits until every region has a leader, and leader counts and sizes are balanced.
 async fn wait_until_balanced(
-    placements: &[String],
+    placements: &Placements,
     report: &mut GrowthReport,
 ) -> Result<(), String> {
     let deadline = Instant::now() + BALANCE_TIMEOUT;

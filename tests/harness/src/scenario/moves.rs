@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::Cluster;
+use crate::Placements;
 use crate::exact::{ExactLoad, ExactStats, KEYS, key};
 use crate::health::overview;
 use crate::load::client;
@@ -83,7 +84,7 @@ async fn run(
 
 /// Splits at a key, then transfers the leadership and moves a peer of the region that starts there.
 async fn one_round(
-    placements: &[String],
+    placements: &Placements,
     at: &str,
     report: &mut MovesReport,
 ) -> Result<(), String> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tinykv_cluster::Placements;
 use tinykv_cluster::health::overview;
 use tinykv_cluster::operator::{move_peer, region_of, split, transfer_leader};
 use tinykv_env::Prng;
@@ -16,7 +17,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Splits the keys into their first regions.
-pub(super) async fn prepare(placements: &[String]) -> Outcome<()> {
+pub(super) async fn prepare(placements: &Placements) -> Outcome<()> {
     for number in 1..REGIONS {
         split(placements, &[&key(KEYS / REGIONS * number)], TIMEOUT).await?;
     }
@@ -24,7 +25,7 @@ pub(super) async fn prepare(placements: &[String]) -> Outcome<()> {
 }
 
 /// Changes random regions until a change fails, and records the changes in `episodes`.
-pub(super) async fn run(placements: &[String], episodes: &mut Vec<Episode>) -> Outcome<()> {
+pub(super) async fn run(placements: &Placements, episodes: &mut Vec<Episode>) -> Outcome<()> {
     let mut random = Prng::new(1);
     for what in ["split", "transfer", "move"].into_iter().cycle() {
         sleep(PAUSE).await;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, interval};
 
 use super::FaultContext;
 use super::injection::Injection;
-use crate::chaos::load::{PARTS, client_of, probe_key};
+use crate::chaos::load::{PARTS, probe_key};
 use crate::health::{leading_member, store_of};
 
 /// The run fails if the cluster has not routed around the faulty disk within this time.
@@ -57,7 +57,7 @@ async fn inject(
     let Some(victim) = victim else {
         return Ok(());
     };
-    let client = client_of(&fleet.cluster.placements(), SLOW_SYNC_TIME);
+    let client = fleet.cluster.placements().raw_client(SLOW_SYNC_TIME);
     let fault = format!("delay_enter={}", delay.as_micros());
     let injection = Injection::begin(fleet, victim, &fault)?;
     let (begun, mut look) = (Instant::now(), interval(Duration::from_millis(50)));

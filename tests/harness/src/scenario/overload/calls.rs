@@ -11,6 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_bu
 use tokio::net::TcpStream;
 
 use crate::Cluster;
+use crate::Placements;
 use crate::health::overview;
 use crate::load::client;
 use crate::operator::{region_of, transfer_leader};
@@ -203,7 +204,7 @@ impl Caller {
 ///
 /// With one leader for both, a transaction is three times as fast. The scheduler then separates the two busy
 /// regions at some point, and the peak would be that of another layout than the overload.
-pub(super) async fn separate_leaders(placements: &[String]) -> Result<(), String> {
+pub(super) async fn separate_leaders(placements: &Placements) -> Result<(), String> {
     for key in (0..LARGE_KEYS).map(large_key) {
         let whole = overview(placements)
             .await
