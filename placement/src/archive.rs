@@ -151,6 +151,11 @@ pub(crate) fn record_without_secrets(state: &State) -> Record {
     record
 }
 
+/// Returns whether the cluster is a standby, or has handed over to one.
+pub(crate) fn refuses_clients(state: &State) -> bool {
+    role(state).is_some_and(|it| it.is_closed)
+}
+
 /// Returns the part of the record that each store keeps.
 pub(crate) fn role(state: &State) -> Option<ClusterRole> {
     let record = state.archive().is_active.then(|| record(state))?;

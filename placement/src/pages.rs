@@ -279,6 +279,10 @@ fn encode_backups(
         "Whether the archive or standby has a lasting problem.",
         u64::from(archive.is_some_and(|it| it.error.is_some())),
     )?;
+    // The alerts about backups do not apply while the schedule is paused.
+    if archive::refuses_clients(state) {
+        return Ok(());
+    }
     let backups = state.backups();
     gauge(
         "tinykv_backup_interval_seconds",

@@ -1,4 +1,6 @@
 //! The schedule of backups and their latest results.
+//!
+//! A cluster that refuses clients cannot be backed up. Its schedule is paused until a promotion.
 
 use tinykv_keys::cluster_version::BACKUPS_FROM;
 use tinykv_proto::pdpb::ErrorType;
@@ -7,6 +9,7 @@ use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, Back
 use tonic::Status;
 
 use super::{Service, error_header};
+use crate::archive::refuses_clients;
 use crate::state::{Backups, Command, State};
 
 /// Delay before a failed scheduled backup is retried, unless the schedule's interval is shorter.
@@ -31,7 +34,7 @@ impl Service {
                 Err(sentence) => error_header(header, ErrorType::InvalidValue, sentence),
             };
         }
-        let status = status(self.group().state().read().backups(), now_ms);
+        let status = status(&self.group().state().read(), now_ms);
         Ok(BackupsResponse {
             header: Some(header),
             status: Some(status),
@@ -39,7 +42,8 @@ impl Service {
     }
 }
 
-pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
+pub(super) fn status(state: &State, now_ms: u64) -> BackupStatus {
+    let (backups, is_paused) = (state.backups(), refuses_clients(state));
     let Backups {
         every_ms,
         keep,
@@ -58,11 +62,15 @@ pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
     });
     let age = |at_ms| (at_ms > 0).then(|| now_ms.saturating_sub(at_ms));
     BackupStatus {
-        is_due: schedule.is_some() && backups.due_ms <= now_ms,
+        is_due: schedule.is_some() && !is_paused && backups.due_ms <= now_ms,
         schedule,
         completed_age_ms: age(backups.completed_ms),
         verified_age_ms: age(backups.verified_ms),
-        error: backups.error.clone(),
+        error: if is_paused {
+            String::new()
+        } else {
+            backups.error.clone()
+        },
     }
 }
 
@@ -102,6 +110,8 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
                 ..next
             };
         }
+        // A switch-over has interrupted this backup, which stays due.
+        Change::Result(result) if !result.error.is_empty() && refuses_clients(state) => {}
         Change::Result(result) => {
             if result.error.is_empty() {
                 next.completed_ms = next.completed_ms.max(result.at_ms);

@@ -106,7 +106,7 @@ impl placement::placement_server::Placement for Service {
                 .is_active
                 .then(|| crate::archive::record_without_secrets(&state)),
             time_ms: now_ms,
-            backups: Some(super::backups::status(state.backups(), now_ms)),
+            backups: Some(super::backups::status(&state, now_ms)),
         }))
     }
 

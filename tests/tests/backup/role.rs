@@ -49,6 +49,28 @@ async fn status_and_probes_show_the_role() {
 }
 
 #[tokio::test]
+async fn only_the_primary_follows_its_backup_schedule() {
+    let (first, second) = primary_and_standby().await;
+    let has_backup = |site: &Cluster| !site.json("status")["backups"]["completed_age_ms"].is_null();
+    for site in [&first, &second] {
+        site.json("backup schedule scheduled --every 1s --keep 1");
+    }
+    wait_until("the primary makes a backup", || has_backup(&first));
+
+    first.json("archive switch-over --yes");
+    second.json("standby promote --archive next --yes");
+    let next = second.log_dir().join("next");
+    first.json(&format!("standby follow {} --wait", next.display()));
+    wait_until("the new primary makes a backup", || has_backup(&second));
+
+    // The stores ask for a due backup every five seconds, so the old primary's would have tried one.
+    let age_ms = || first.json("status")["backups"]["completed_age_ms"].as_u64();
+    wait_until("a backup is overdue", || age_ms() > Some(7_000));
+    let metrics = http::get(&first.placements()[0], "/metrics").await;
+    assert!(!metrics.expect("it answers").contains("tinykv_backup_"));
+}
+
+#[tokio::test]
 async fn a_switch_over_ends_workers_subscribers_and_watches() {
     let (primary, standby) = primary_and_standby().await;
     let (mut worker, mut subscriber) = (connect(&primary), connect(&primary));
