@@ -122,6 +122,8 @@ pub struct Replica<S: StateMachine> {
     pub(crate) timer: Timer,
     /// On a leader, whether the shard will list its commit index in the next heartbeats.
     is_commit_queued: bool,
+    /// On a leader, the times of the last two proposals, the earlier one first.
+    proposed_at: [Duration; 2],
     /// The last commit index that was listed.
     listed_commit: LogIndex,
     /// A commit that another store has listed, until its entry arrives.

@@ -44,7 +44,7 @@ pub use self::recovery::{RecoverError, RecoveredReplica, RecoveredTombstone};
 
 /// Ticks for which a commit waits for an append to carry it, before the stores' heartbeats list it. A
 /// listed commit costs each follower a visit. Reads on followers ask for the commit, and do not wait.
-const COMMIT_NOTICE_TICKS: u64 = 10;
+const COMMIT_NOTICE_TICKS: u32 = 10;
 
 /// Creates a group's state machine when its local peer is created or recovered.
 pub type Factory<S> = Box<dyn Fn(GroupId) -> S + Send>;
@@ -369,8 +369,14 @@ impl<S: StateMachine> Shard<S> {
         let limit = self.config.hibernate_after_ticks;
         let pace = replica.tick_rate(limit);
         if pace == TickRate::Slow && replica.queue_commit_notice() {
-            let due = self.timers.tick() + COMMIT_NOTICE_TICKS;
-            self.unannounced.push_back((due, handle.group));
+            let (tick, wait) = (self.timers.tick(), self.config.tick * COMMIT_NOTICE_TICKS);
+            // In a group with rare writes, no append would come in time.
+            if replica.proposal_interval() > wait {
+                self.unannounced.push_front((tick, handle.group));
+            } else {
+                let due = tick + u64::from(COMMIT_NOTICE_TICKS);
+                self.unannounced.push_back((due, handle.group));
+            }
         }
         self.hibernation
             .set_tick_rate(handle.group, replica.timer.tick_rate, pace);

@@ -243,6 +243,7 @@ impl<S: StateMachine> Replica<S> {
             idle: IdleState::default(),
             timer: Timer::default(),
             is_commit_queued: false,
+            proposed_at: [Duration::ZERO; 2],
             listed_commit: LogIndex(0),
             early_commit: None,
             progress: ReplicaProgress::default(),

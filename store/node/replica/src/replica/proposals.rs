@@ -32,6 +32,7 @@ impl<S: StateMachine> Replica<S> {
             Ok(entry) => {
                 if run.config.defers_commit_notices {
                     self.raft.defer_commit_notice();
+                    self.proposed_at = [self.proposed_at[1], run.now];
                 }
                 run.effects.prefetches.extend(wanted);
                 self.requests.add_proposed(entry, proposed);

@@ -111,6 +111,21 @@ impl<S: StateMachine> Replica<S> {
         is_due
     }
 
+    /// Returns the time between this leader's last two proposals.
+    pub(crate) fn proposal_interval(&self) -> Duration {
+        self.proposed_at[1].saturating_sub(self.proposed_at[0])
+    }
+
+    /// Sends Raft's own heartbeats if the last commit was only listed. A list is not acknowledged, so a
+    /// follower that missed it would lag until the next write.
+    pub(super) fn maybe_confirm_listed_commit(&mut self) {
+        let commit = self.raft.unannounced_commit();
+        let is_listed = commit.is_some_and(|it| it.index == self.listed_commit);
+        if is_listed && self.timer.tick_rate == TickRate::Slow {
+            self.raft.send_heartbeats();
+        }
+    }
+
     /// Returns the commit to list in the next heartbeats, and the stores that need it.
     pub(crate) fn take_commit_notice(
         &mut self,
