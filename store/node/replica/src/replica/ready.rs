@@ -124,11 +124,21 @@ impl<S: StateMachine> Replica<S> {
         {
             run.effects.withdrawals.push(epoch);
         }
+        let before = self.leadership;
         if let Some(change) = ready.leadership {
             self.on_leadership(change, run);
         }
         for message in ready.send.drain(..) {
             self.send(message, run);
+        }
+        // Bound followers would notice only slowly that this peer has stepped down. They are told after
+        // its last messages, because a successor ignores a `TimeoutNow` from a leader that it has forgotten.
+        if ready
+            .leadership
+            .is_some_and(|it| before.role == Role::Leader && before.term == it.term)
+            && run.config.uses_support
+        {
+            self.broadcast_hibernation(HibernationMessage::Disown, run);
         }
         for message in ready.send_after_persist.drain(..) {
             if let Some(to) = self.find_peer(message.to) {
@@ -199,13 +209,6 @@ impl<S: StateMachine> Replica<S> {
             for proposed in self.requests.take_skipped(LogIndex(u64::MAX - 1)) {
                 run.refuse(Some(proposed.waiter), self.not_leader());
             }
-        }
-        if self.leadership.role == Role::Leader
-            && self.leadership.term == change.term
-            && run.config.uses_support
-        {
-            // This peer has stepped down, and its bound followers would notice that only slowly.
-            self.broadcast_hibernation(HibernationMessage::Disown, run);
         }
         self.leadership = change;
         self.announce_leader(run);
