@@ -3,9 +3,9 @@
 //! A full memtable without deletes goes straight to the last level if no table has keys in its range, and
 //! if it has a quarter of a table's size. Sorted keys are therefore written once.
 //!
-//! An attached table is written as a separate file, in the deepest level above all older keys in
-//! its range. It is instead merged with the other writes if it is small, if the memtables hold
-//! other data in its range, or if no level has a gap for it.
+//! An attached table is written as a separate file, in the deepest level above all older versions of
+//! its keys. It may pass other keys in its range, so scattered writes do not slow a load. It is instead
+//! merged with the other writes if it is small, if they concern its keys, or if no level has a gap for it.
 //!
 //! Keys that were read from the memtables stay in memory, because their blocks are loaded into the
 //! cache before the table is installed. Otherwise every flush would cost the readers of hot keys
@@ -71,11 +71,12 @@ pub(crate) fn run(
             .filter(|it| it.range().overlaps(range))
             .count()
             == 1
-            && !memtables
-                .iter()
-                .any(|it| it.overlaps(&range.start, &range.end));
+            && !memtables.iter().any(|it| table.may_meet_memtable(it));
         let is_kept = is_alone && !table.image.meta().is_small(&inner.options);
-        match is_kept.then(|| claim_level(inner, range)).flatten() {
+        match is_kept
+            .then(|| claim_level(inner, range, &|it| table.may_meet_file(it)))
+            .flatten()
+        {
             Some((level, claim)) => whole.push((level, table, claim)),
             None => sources.push(table.source(ReadPolicy::ReadOnce)),
         }
@@ -210,18 +211,22 @@ fn claim_last_level(
         return None;
     }
     let ranges: Vec<KeyRange> = memtables.iter().filter_map(|it| it.key_range()).collect();
-    let claimed = claim_level(inner, &KeyRange::hull_of(&ranges)?);
+    let range = KeyRange::hull_of(&ranges)?;
+    // An unreadable table may hold any key.
+    let has_data = |file: &Arc<TableFile>| any_has_data_in([file], &range).unwrap_or(true);
+    let claimed = claim_level(inner, &range, &has_data);
     claimed.filter(|(level, _)| level + 1 == inner.state().version.level_count())
 }
 
 /// Finds the deepest sorted level for a new table with this range, and claims the range there to
-/// exclude compactions.
-fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClaim)> {
-    // Keys only move down, so the result stays valid without the lock. An unreadable table may hold
-    // any key.
-    let is_above = |(_, files): &(usize, &[Arc<TableFile>])| {
-        any_has_data_in(*files, range).is_ok_and(|touches| !touches)
-    };
+/// exclude compactions. The level is above all files for which `stays_below` returns true.
+fn claim_level(
+    inner: &Arc<Inner>,
+    range: &KeyRange,
+    stays_below: &dyn Fn(&Arc<TableFile>) -> bool,
+) -> Option<(usize, RangeClaim)> {
+    // Keys only move down, so the result stays valid without the lock.
+    let is_above = |(_, files): &(usize, &[Arc<TableFile>])| !files.iter().any(stays_below);
     let depth = inner.state().version.levels().take_while(is_above).count();
 
     let mut jobs = inner.jobs.lock();

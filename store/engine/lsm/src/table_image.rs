@@ -9,15 +9,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cache::BlockCache;
-use crate::iter::Source;
+use crate::iter::{Merge, Source};
 use crate::key;
+use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::sst_writer::add_external;
 use crate::table::{
     ReadPolicy, Table, TableIter, TableSettings, TableSource, TableStorage, TableWriter,
 };
-use crate::version::FileMeta;
+use crate::tombstone::Fragments;
+use crate::version::{FileMeta, TableFile};
 use crate::{LsmError, LsmOptions};
+
+/// Maximum number of keys of one memtable or file that a flush looks up in an attached table.
+const LOOKUPS_MAX: usize = 256;
 
 /// A finished, non-empty table in memory. It is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +144,49 @@ impl AttachedTable {
 
     pub(crate) fn source(&self, fetch: ReadPolicy) -> Source {
         Source::Table(TableIter::new(Arc::clone(&self.table), fetch))
+    }
+
+    /// Returns whether a memtable's own writes may concern one of this table's keys.
+    pub(crate) fn may_meet_memtable(&self, memtable: &Memtable) -> bool {
+        self.meets_tombstones(&memtable.fragments())
+            || self
+                .may_share_key(Source::Memtable(memtable.iter()))
+                .unwrap_or(true)
+    }
+
+    /// Returns whether a file may concern one of this table's keys. An unreadable file may hold any key.
+    pub(crate) fn may_meet_file(&self, file: &TableFile) -> bool {
+        let meets = |table: Arc<Table>| {
+            let keys = Source::Table(TableIter::new(Arc::clone(&table), ReadPolicy::Read));
+            Ok(self.meets_tombstones(table.tombstones()) || self.may_share_key(keys)?)
+        };
+        file.meta().range.overlaps(self.range()) && file.table().and_then(meets).unwrap_or(true)
+    }
+
+    fn meets_tombstones(&self, tombstones: &Fragments) -> bool {
+        let KeyRange { start, end, .. } = self.range();
+        tombstones
+            .iter()
+            .any(|it| it.start <= end && it.end > start)
+    }
+
+    /// Looks up the keys that `other` has in this table's range. Assumes a match if there are too many.
+    fn may_share_key(&self, other: Source) -> Result<bool, LsmError> {
+        let mut own = TableIter::new(Arc::clone(&self.table), ReadPolicy::ReadOnce);
+        let mut other = Merge::new(vec![other]);
+        other.seek(&key::encode_seek(&self.range().start, key::SEQUENCE_MAX))?;
+        for _ in 0..LOOKUPS_MAX {
+            if !other.valid() || !self.range().contains(key::user_key(other.key())) {
+                return Ok(false);
+            }
+            let user = key::user_key(other.key());
+            own.seek(&key::encode_seek(user, key::SEQUENCE_MAX))?;
+            if own.valid() && key::user_key(own.key()) == user {
+                return Ok(true);
+            }
+            other.step()?;
+        }
+        Ok(true)
     }
 }
 

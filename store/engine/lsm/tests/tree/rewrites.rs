@@ -85,6 +85,30 @@ fn ingested_tables_reach_the_last_level_without_a_rewrite() {
 }
 
 #[test]
+fn an_ingested_table_passes_other_keys_in_its_range_but_not_its_own() {
+    for (other, passes) in [("k0100+", true), ("k0100", false)] {
+        for is_flushed in [false, true] {
+            let mut driver = open();
+            let mut steps = vec![Step::Write(vec![Change::Put(other.into(), "old".into())])];
+            steps.extend(is_flushed.then_some(Step::Flush));
+            steps.extend([
+                Step::Write(vec![Change::Table(pairs("k", 200))]),
+                Step::Flush,
+            ]);
+            for step in &steps {
+                driver.step(step).expect("step");
+            }
+            let last_level = driver.lsm.statistics().levels.last().map(|it| it.files);
+            assert_eq!(last_level, Some(passes.into()), "{other}");
+
+            let mut all = Map::from([(other.into(), "old".into())]);
+            all.extend(pairs("k", 200));
+            check_all(&driver.lsm.snapshot(), &all, other);
+        }
+    }
+}
+
+#[test]
 fn a_damaged_image_is_refused() {
     let image = TableImage::build(&tiny(), 0, pairs("k", 20)).expect("a table");
     let pairs = image.pairs().expect("whole");
