@@ -16,7 +16,7 @@
 //!
 //! Levels are compacted in order of urgency, which is the number of tables for level 0 and the
 //! excess over the target size for the others. Within a level, the table that overlaps the next
-//! level least is chosen.
+//! level least is chosen. Small tables that overlap the same tables there go with it.
 //!
 //! Small tables in level 0, which result from forced flushes such as those for a snapshot ingest,
 //! are merged with each other first. Moving them down would rewrite far more data than they hold,
@@ -514,10 +514,40 @@ fn pick_in_level(
         let levels = (level, level + 1);
         try_build_task(version, options, busy, levels, vec![file.clone()])
     });
-    let whole = tasks.clone().find(|it| it.output_bytes() <= targets.room);
-    whole.or_else(|| {
-        tasks.find_map(|it| steps::first_step(version, options, busy, &it, targets.room))
-    })
+    match tasks.clone().find(|it| it.output_bytes() <= targets.room) {
+        Some(whole) => {
+            let wider = widen(version, options, busy, &whole);
+            wider
+                .filter(|it| it.output_bytes() <= targets.room)
+                .or(Some(whole))
+        }
+        None => tasks.find_map(|it| steps::first_step(version, options, busy, &it, targets.room)),
+    }
+}
+
+/// Adds the upper tables that drag no further table into a task, up to the size of one full table.
+/// Otherwise each of many small tables would rewrite the same large one.
+fn widen(
+    version: &Version,
+    options: &LsmOptions,
+    busy: &[&Reservation],
+    task: &CompactionTask,
+) -> Option<CompactionTask> {
+    let (_, chosen) = &task.inputs[0];
+    let near = version.overlapping(task.from, &task.range);
+    let (mut files, mut bytes) = (Vec::new(), chosen.weight());
+    for file in unclaimed_tables(near, busy) {
+        if Arc::ptr_eq(file, chosen) {
+            files.push(file.clone());
+        } else if task.range.covers(&file.meta().range)
+            && bytes + file.weight() <= options.table_bytes_max
+        {
+            bytes += file.weight();
+            files.push(file.clone());
+        }
+    }
+    (files.len() > 1)
+        .then(|| try_build_task(version, options, busy, (task.from, task.to), files))?
 }
 
 /// Returns whether a table can move to the last level without a rewrite. Otherwise a table would

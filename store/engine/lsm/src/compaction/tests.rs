@@ -193,6 +193,27 @@ fn the_table_with_the_least_overlap_is_compacted_first() {
 }
 
 #[test]
+fn small_tables_above_one_large_table_are_compacted_together() {
+    let version = version(&[
+        (3, meta(3, "a-b", 60)),
+        (3, meta(4, "c-d", 70)),
+        (3, meta(5, "e-f", 60)),
+        (3, meta(6, "l-p", 60)),
+        (4, meta(1, "a-m", 500)),
+        (4, meta(2, "n-z", 500)),
+    ]);
+    let choice = pick(&version, &options(), &[]).expect("level 3 is due");
+    assert_eq!(numbers(&choice), [1, 3, 4, 5]);
+
+    let options = LsmOptions {
+        table_bytes_max: 130,
+        ..options()
+    };
+    let choice = pick(&version, &options, &[]).expect("level 3 is due");
+    assert_eq!(numbers(&choice), [1, 3, 4]);
+}
+
+#[test]
 fn concurrent_compactions_are_disjoint() {
     let version = version(&[
         (3, meta(1, "a-c", 400)),
