@@ -43,6 +43,7 @@ use tinykv_console::progress::{Progress, TransferStats, format_records};
 use tinykv_console::signals::Signals;
 use tinykv_records::{Outcome, Record, UtcTime};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::collections::Client;
 use super::libraries;
@@ -59,6 +60,9 @@ use written_prefix::WrittenPrefix;
 
 /// Maximum number of ranges of undetermined lines to print.
 const LINE_RANGES_MAX: usize = 20;
+
+/// An import waits for busy stores, until no batch has been written for this long.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
@@ -249,7 +253,7 @@ impl Importer {
     ) {
         let mut in_progress = FuturesUnordered::new();
         let mut next: Option<Batch> = None;
-        let mut more = true;
+        let (mut more, mut written_at) = (true, Instant::now());
         loop {
             if self.end.is_some() {
                 next = None;
@@ -268,6 +272,15 @@ impl Importer {
             }
             tokio::select! {
                 Some((batch, fate)) = in_progress.next() => {
+                    // The batch stays in the window, so no later write to its keys overtakes it.
+                    let may_wait = self.end.is_none() && written_at.elapsed() < BUSY_TIME_MAX;
+                    if may_wait && fate.may_repeat(&batch) {
+                        // The progress shows that the import still runs.
+                        self.progress.advance(0, self.totals.done.records());
+                        in_progress.push(self.target.clone().write(batch, self.resend));
+                        continue;
+                    }
+                    written_at = Instant::now();
                     self.window.finish(&batch);
                     self.on_written(&batch, fate);
                 }
@@ -282,7 +295,7 @@ impl Importer {
                     Some(ReaderEvent::Layout(outcome)) => self.input = outcome,
                     None => more = false,
                 },
-                Some(()) = OptionFuture::from(signals.as_mut().map(Signals::next)), if more => {
+                Some(()) = OptionFuture::from(signals.as_mut().map(Signals::next)), if self.end.is_none() => {
                     self.end_with(Failure::Refused("interrupted".to_owned()));
                 }
             }

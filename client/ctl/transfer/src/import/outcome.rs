@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tinykv_client::{BatchError, TransactionError};
+use tinykv_client::{BatchError, Error, Reason, TransactionError};
 use tinykv_console::failure::Failure;
 use tinykv_records::Record;
 use tinykv_redis::units::SendError;
@@ -24,6 +24,8 @@ pub(super) struct BatchOutcome {
     pub(super) undetermined_error: Option<String>,
     /// Number of resent records, counting every resend.
     pub(super) resent: u64,
+    /// Whether the last attempt failed only because stores were busy.
+    was_busy: bool,
 }
 
 impl BatchOutcome {
@@ -34,6 +36,7 @@ impl BatchOutcome {
         let Err(error) = answer else {
             return;
         };
+        self.was_busy = error.failed.iter().all(|part| is_busy(&part.error));
         for part in error.failed {
             if part.error.is_undetermined() {
                 self.undetermined_error = Some(part.error.to_string());
@@ -74,6 +77,7 @@ impl BatchOutcome {
         let Err(error) = outcome else {
             return;
         };
+        self.was_busy = matches!(&error, TransactionError::Call(error) if is_busy(error));
         let keys = records.iter().map(|record| record.key.clone());
         if error.is_undetermined() {
             self.undetermined_error = Some(error.to_string());
@@ -83,6 +87,12 @@ impl BatchOutcome {
         // An earlier transaction may have written a key that this one did not.
         (self.undetermined, self.not_written) = keys.partition(|key| doubted.contains(key));
         self.refused = Some(error.into());
+    }
+
+    /// Returns whether the whole batch can be written again once the stores have caught up. No write of it
+    /// can take effect later, and it continues no collection.
+    pub(super) fn may_repeat(&self, batch: &Batch) -> bool {
+        self.was_busy && self.resent == 0 && !batch.records.iter().any(|it| it.is_chunk)
     }
 
     /// Returns the records of all undetermined keys, in order, for resending. Returns none if a
@@ -99,11 +109,21 @@ impl BatchOutcome {
     }
 }
 
+fn is_busy(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::DefinitelyNot {
+            reason: Reason::Busy { .. },
+            ..
+        }
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use tinykv_client::{AttemptLog, Doubt, Error, FailedPart, Reason};
+    use tinykv_client::{AttemptLog, Doubt, FailedPart};
 
     use super::*;
 
@@ -170,6 +190,28 @@ mod tests {
         fate.on_answer(Ok(()));
         assert!(fate.records_to_resend(&batch()).is_empty());
         assert!(fate.undetermined.is_empty() && fate.not_written.is_empty());
+    }
+
+    #[test]
+    fn a_batch_is_repeated_only_if_all_its_failures_were_busy_stores() {
+        let busy = || FailedPart {
+            keys: vec![Bytes::from("a")],
+            error: Error::DefinitelyNot {
+                reason: Reason::Busy {
+                    reason: "compaction is behind".to_owned(),
+                },
+                story: story(),
+            },
+        };
+        let may_repeat = |failed| {
+            let mut fate = BatchOutcome::default();
+            fate.on_answer(answer(failed));
+            fate.may_repeat(&batch())
+        };
+        assert!(may_repeat(vec![busy()]));
+        assert!(!may_repeat(vec![busy(), lost(&["b"])]));
+        assert!(!may_repeat(vec![busy(), refused(&["b"])]));
+        assert!(!BatchOutcome::default().may_repeat(&batch()));
     }
 
     #[test]
