@@ -175,7 +175,7 @@ impl Mutant {
             Mutant::BodiesNotRecorded => "B5",
             Mutant::IngestNotRecorded => "B5",
             Mutant::ReplayRepeated => "B7",
-            Mutant::ReplayNotClipped => "B7",
+            Mutant::ReplayNotClipped | Mutant::ReplayLosesWrite => "B7",
             Mutant::StandbyRunsUpkeep => "B7",
             Mutant::PromotionKeepsSerial => "B7",
             Mutant::UpkeepIgnoresPause => "B6",

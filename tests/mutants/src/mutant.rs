@@ -411,6 +411,8 @@ pub enum Mutant {
     ReplayRepeated,
     /// A standby region applies the whole of a range delete that exceeds it.
     ReplayNotClipped,
+    /// A standby drops the last write of each segment.
+    ReplayLosesWrite,
     /// A standby sweeps locks and collects pages and versions, like a primary.
     StandbyRunsUpkeep,
     /// A promoted region does not adopt the serial of the cut's locks.
@@ -671,6 +673,7 @@ impl Mutant {
         Mutant::IngestNotRecorded,
         Mutant::ReplayRepeated,
         Mutant::ReplayNotClipped,
+        Mutant::ReplayLosesWrite,
         Mutant::StandbyRunsUpkeep,
         Mutant::PromotionKeepsSerial,
         Mutant::UpkeepIgnoresPause,

@@ -185,7 +185,11 @@ impl Routes {
     /// Returns the writes of a segment by region.
     fn divide(&self, text: Bytes) -> Result<BTreeMap<usize, Vec<EngineWrite>>, ServeError> {
         let mut divided = BTreeMap::<usize, Vec<EngineWrite>>::new();
-        for write in EngineWrite::decode_all(text).map_err(|_| malformed())? {
+        let mut writes = EngineWrite::decode_all(text).map_err(|_| malformed())?;
+        if planted(Mutant::ReplayLosesWrite) {
+            writes.pop();
+        }
+        for write in writes {
             match &write {
                 EngineWrite::Put(key, _) | EngineWrite::Delete(key) => {
                     let route = self.0.get(self.0.partition_point(|it| it.0.end <= key));
