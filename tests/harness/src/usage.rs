@@ -12,6 +12,8 @@ pub struct Usage {
     pub resident_bytes: u64,
     /// Peak resident memory, in bytes.
     pub resident_peak_bytes: u64,
+    /// The part of the resident memory that no file backs, in bytes.
+    pub anonymous_bytes: u64,
 }
 
 /// Clock ticks per second in `/proc`, on all current Linux systems.
@@ -30,6 +32,7 @@ impl Usage {
                 cpu: cpu(&stat)?,
                 resident_bytes: bytes(&status, "VmRSS:")?,
                 resident_peak_bytes: bytes(&status, "VmHWM:")?,
+                anonymous_bytes: bytes(&status, "RssAnon:")?,
             })
         };
         usage().ok_or_else(|| io::Error::other("/proc is not as proc(5) has it"))

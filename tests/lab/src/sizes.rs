@@ -1,6 +1,7 @@
 //! Counts the costs that could grow with a store instead of with a request.
 
 mod compare;
+mod life;
 mod rows;
 mod scale;
 mod stores;
@@ -32,6 +33,7 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Other {
     Compare(compare::Args),
+    Life(life::Args),
     #[command(hide = true)]
     Engine(compare::EngineArgs),
 }
@@ -80,6 +82,9 @@ pub(crate) fn main(args: Args) -> ExitCode {
         }
         Some(Other::Engine(args)) => {
             program::exit_code(compare::run_engine(args).map_err(|it| it.to_string()))
+        }
+        Some(Other::Life(args)) => {
+            program::run(async { Box::pin(life::run(args)).await.map_err(|it| it.to_string()) })
         }
         None => program::run(async {
             let (ctl, mut report) = (program::ctl_or(args.ctl.as_deref())?, Report::default());
