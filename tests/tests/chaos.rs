@@ -21,7 +21,7 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         Ok(())
     };
     match chaos::run(crate::binary(), &options, survived) {
-        Ok(RunOutcome::Done(reports, skipped)) => {
+        Ok(RunOutcome::Done((reports, skipped))) => {
             assert_eq!((reports.len(), skipped.len()), (2, 0), "{skipped:?}");
         }
         Ok(RunOutcome::Skipped(reason)) => tinykv_cluster::skip("chaos", &reason),

@@ -8,21 +8,26 @@
 //! also fails if too few operations succeeded or the faults had no observable effect, because it
 //! would prove nothing. Change feeds of the raw and the transactional keys are checked throughout.
 //!
+//! [`run_combined`] instead mixes the nemeses, on two sites with all features switched on.
+//!
 //! A run removes its namespaces, mounts, processes and files, even after a panic or a signal. If it
 //! is killed, the next run removes its files. Nemeses that the host cannot support are reported as
 //! skipped.
 
 mod auditor;
+mod combined;
+mod contents;
 mod copier;
+mod ctl;
 mod disk;
 mod fleet;
 mod judge;
 mod load;
 mod nemesis;
+mod redis_client;
 mod serializability;
 mod tellers;
 mod topology;
-mod transfers;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,6 +39,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 pub use auditor::AuditReport;
+pub use combined::CombinedReport;
 pub use copier::CopyReport;
 pub use judge::Report;
 pub use nemesis::Nemesis;
@@ -41,19 +47,20 @@ pub use nemesis::Nemesis;
 use crate::Placements;
 use crate::draw::AllocationLoad;
 use crate::health::{wait_until_healthy, wait_until_replicated};
-use crate::network::{self, Network};
+use crate::network::{self, Host, Network};
 use crate::operator::split;
 use tinykv_checker::{self as checker, Action};
 
 use auditor::Auditor;
-use copier::Copier;
+use copier::{Copier, Writers};
+use ctl::Ctl;
 use fleet::{Fleet, STORES};
 use load::{DISK_FULL, History, Load, PARTS, probe_key, split_keys};
-use nemesis::{FaultContext, FaultStats};
+use nemesis::{FaultContext, FaultStats, Victims};
+use redis_client::{PYTHON_VARIABLE, RedisClient, TRANSFERS};
 use serializability::Serializability;
 use tellers::Tellers;
 use topology::Topology;
-use transfers::Transfers;
 
 /// Timeout for the cluster to become fully replicated, before and after the faults.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -95,15 +102,17 @@ pub struct Options {
 
 /// The outcome of a run.
 #[derive(Debug)]
-pub enum RunOutcome {
+pub enum RunOutcome<T> {
     /// The host cannot run chaos tests, for the given reason.
     Skipped(String),
     /// The run was stopped by SIGINT or SIGTERM.
     Interrupted,
-    /// All nemeses that ran passed. The second list holds those that the host cannot support, with
-    /// reasons.
-    Done(Vec<Report>, Vec<(Nemesis, String)>),
+    /// All checks passed.
+    Done(T),
 }
+
+/// The reports of the nemeses that ran, and the nemeses that the host cannot support, with reasons.
+pub type Reports = (Vec<Report>, Vec<(Nemesis, String)>);
 
 /// Runs the chaos tests, using `binary` for every role. Calls `on_report` after each nemesis that
 /// passes.
@@ -116,7 +125,37 @@ pub fn run(
     binary: &Path,
     options: &Options,
     on_report: impl FnMut(&Report) -> Result<(), String>,
-) -> Result<RunOutcome, String> {
+) -> Result<RunOutcome<Reports>, String> {
+    in_new_network(options, async |network| {
+        run_all(binary, options, network, on_report).await
+    })
+}
+
+/// Runs two sites with all features switched on, which begin with the program `old` and are upgraded to
+/// `new`. Those of the nemeses that suit such sites take turns. Prints the events as they happen.
+///
+/// The calling thread remains in the run's network namespace, as with [`run`].
+///
+/// # Errors
+/// A check failed. The message includes the logs.
+pub fn run_combined(
+    old: &Path,
+    new: &Path,
+    options: &Options,
+) -> Result<RunOutcome<CombinedReport>, String> {
+    if let Some(reason) = combined::missing_requirement() {
+        return Ok(RunOutcome::Skipped(reason));
+    }
+    in_new_network(options, async |network| {
+        Box::pin(combined::run([old, new], options, network)).await
+    })
+}
+
+/// Moves the calling thread into a new network, and runs `work` until its timeout or a signal.
+fn in_new_network<T>(
+    options: &Options,
+    work: impl AsyncFnOnce(&mut Network) -> Result<T, String>,
+) -> Result<RunOutcome<T>, String> {
     disk::remove_leftovers();
     if let Some(reason) = network::missing_requirement() {
         return Ok(RunOutcome::Skipped(reason));
@@ -134,7 +173,7 @@ pub fn run(
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         tokio::select! {
-            done = run_all(binary, options, &mut network, on_report) => done,
+            done = work(&mut network) => done.map(RunOutcome::Done),
             () = sleep(options.limit) => Err(format!("not done within {:?}", options.limit)),
             _ = terminate.recv() => Ok(RunOutcome::Interrupted),
             _ = interrupt.recv() => Ok(RunOutcome::Interrupted),
@@ -147,7 +186,7 @@ async fn run_all(
     options: &Options,
     network: &mut Network,
     mut on_report: impl FnMut(&Report) -> Result<(), String>,
-) -> Result<RunOutcome, String> {
+) -> Result<Reports, String> {
     let lack = |nemesis: &Nemesis| nemesis.missing_requirement().map(|lack| (*nemesis, lack));
     let skipped: Vec<(Nemesis, String)> = options.nemeses.iter().filter_map(lack).collect();
     let able = options
@@ -160,7 +199,9 @@ async fn run_all(
     let mut reports = Vec::new();
     for nemesis in able {
         let mut random = random.fork();
-        let mut fleet = Fleet::start(binary, network, &nemesis.requirements(), &mut random)?;
+        let wants = nemesis.requirements();
+        let mut fleet = Fleet::plan(binary, network, Host::Own, &wants, &mut random)?;
+        fleet.cluster.start_all().map_err(|it| it.to_string())?;
         let history = History::new();
         let mut run = Run {
             options,
@@ -172,26 +213,26 @@ async fn run_all(
             fired: FaultStats::new(),
         };
         let done = run.execute(share).await;
-        save_artifacts(options, nemesis, &fleet, &history)?;
         let name = nemesis.name();
+        save_artifacts(options, &name, &fleet, &history)?;
         let report = done.map_err(|p| format!("{name}: {p}\n{}", fleet.cluster.logs()))?;
         on_report(&report)?;
         reports.push(report);
     }
-    Ok(RunOutcome::Done(reports, skipped))
+    Ok((reports, skipped))
 }
 
-/// Copies the history and the logs to `options.keep`, if it is set.
+/// Copies the history and the logs to the directory `name` in `options.keep`, if that is set.
 fn save_artifacts(
     options: &Options,
-    nemesis: Nemesis,
+    name: &str,
     fleet: &Fleet,
     history: &History,
 ) -> Result<(), String> {
     let Some(dir) = &options.keep else {
         return Ok(());
     };
-    let dir = dir.join(nemesis.name());
+    let dir = dir.join(name);
     let copy = || -> std::io::Result<()> {
         std::fs::create_dir_all(&dir)?;
         let text = checker::print(&history.operations());
@@ -228,15 +269,19 @@ impl Run<'_> {
         wait_until_replicated(&placements, STORES, REPLICATION_TIMEOUT).await?;
 
         let feed_failed = |error| format!("change feed: {error}");
-        let copier = Copier::start(&self.fleet.cluster, self.random.fork());
+        let copier = Copier::start(
+            Ctl::of(&self.fleet.cluster),
+            self.history,
+            self.random.fork(),
+        );
         let auditor = Box::pin(Auditor::start(&placements, self.random.fork()));
         let (copier, auditor) = tokio::try_join!(copier, auditor).map_err(feed_failed)?;
         let drawing = AllocationLoad::start(&placements, ALLOCATION_PAUSE);
         let load = Load::start(&placements, self.history, &mut self.random);
-        let tellers = Tellers::start(&placements, &mut self.random).await?;
+        let tellers = Tellers::start(&placements, 0, &mut self.random).await?;
         let serializability =
-            Box::pin(Serializability::start(&placements, &mut self.random)).await?;
-        let transfers = Transfers::start(self.fleet.cluster.resp())?;
+            Box::pin(Serializability::start(&placements, 0, &mut self.random)).await?;
+        let transfers = self.start_transfers()?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
         let succeeded_min = time.as_secs() * SUCCEEDED_PER_SECOND_MIN;
@@ -247,13 +292,13 @@ impl Run<'_> {
         let changes = topology.stop().await?;
         load.stop(&placements).await?;
         let transactions = Box::pin(tellers.stop(&placements)).await?;
-        let serializable = serializability.stop().await?;
+        let serializable = Box::pin(serializability.stop(&placements)).await?;
         let transfers = match transfers {
             Some(transfers) => Some(transfers.stop().await?),
             None => None,
         };
         let operations = self.history.operations();
-        let feeds = tokio::try_join!(copier.stop(&operations), Box::pin(auditor.stop()));
+        let feeds = tokio::try_join!(copier.stop(Writers::Stopped), Box::pin(auditor.stop()));
         let (copy, audit) = feeds.map_err(feed_failed)?;
         let whole = wait_until_replicated(&placements, STORES, REPLICATION_TIMEOUT).await?;
         for node in self.fleet.cluster.nodes() {
@@ -280,6 +325,18 @@ impl Run<'_> {
         })
     }
 
+    /// Starts the transfers by redis-py. Reports a skip and returns `None` if Python is not configured.
+    fn start_transfers(&self) -> Result<Option<RedisClient>, String> {
+        if std::env::var_os(PYTHON_VARIABLE).is_none() {
+            let reason = format!("{PYTHON_VARIABLE} is not set");
+            crate::skip("transfers by redis-py", &reason);
+            return Ok(None);
+        }
+        let stores = self.fleet.cluster.resp().iter();
+        let urls = Vec::from_iter(stores.map(|address| format!("redis://{address}")));
+        RedisClient::start(TRANSFERS, &urls).map(Some)
+    }
+
     /// Injects faults for `time`. Then continues, up to a limit, until every required fault has
     /// fired and enough operations have succeeded.
     async fn inject_for(
@@ -303,15 +360,11 @@ impl Run<'_> {
                 fired: &mut self.fired,
                 history: self.history,
                 fault_time_max: self.options.fault_time_max,
+                victims: Victims::All,
             };
             self.nemesis.inject(&mut scene).await?;
             self.record_observed_faults(drawing.ahead_ms_max());
-            for node in self.fleet.cluster.nodes() {
-                let ended = self.fleet.cluster.poll_exit(node);
-                if let Some(status) = ended.map_err(|error| error.to_string())? {
-                    return Err(format!("{node:?} ended by itself: {status}"));
-                }
-            }
+            self.fleet.check_running(None)?;
         }
         Ok(())
     }

@@ -78,8 +78,14 @@ impl Host {
     pub(crate) fn zone(self) -> usize {
         match self {
             Host::Own(Node::Placement(index) | Node::Store(index)) => index % ZONES,
+            Host::Neighbour(node) => Host::Own(node).zone(),
             _ => 0,
         }
+    }
+
+    /// Returns the value of `--labels` for a store on this host.
+    pub(crate) fn labels(self) -> String {
+        format!("zone=z{},host={}", self.zone() + 1, self.name())
     }
 }
 
@@ -125,12 +131,7 @@ impl Network {
         );
         let mut cluster = Cluster::at(binary, &std::env::temp_dir(), planned.0, planned.1)?;
         for store in (0..stores).map(Node::Store) {
-            let labels = format!(
-                "zone=z{},host={}",
-                host(store).zone() + 1,
-                host(store).name()
-            );
-            cluster.add_arguments(store, &["--labels", &labels]);
+            cluster.add_arguments(store, &["--labels", &host(store).labels()]);
         }
         Ok(cluster)
     }
@@ -151,6 +152,16 @@ impl Network {
                 ..Site::default()
             },
         })
+    }
+
+    /// Returns the host that `NAME:PORT` names.
+    ///
+    /// # Panics
+    /// No host has that name.
+    pub(crate) fn host_at(&self, address: &str) -> Host {
+        let (name, _) = address.split_once(':').unwrap_or_default();
+        let host = self.namespaces.keys().find(|it| it.name() == name);
+        *host.expect("the address is in this network")
     }
 
     /// Gives a host an address that was never used. Packets to its old address are dropped.

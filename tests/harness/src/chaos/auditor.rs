@@ -62,14 +62,20 @@ struct Audit {
 }
 
 impl Auditor {
-    /// Opens the feed. There must be no transactional keys until then.
+    /// Opens the feed. No transaction may run until then.
     pub(super) async fn start(placements: &Placements, random: Prng) -> Result<Auditor, Failure> {
         let client = connect(placements, LIMIT).await?;
+        let snapshot = client.snapshot().await?;
+        let values = snapshot.scan(Scan::prefix(PREFIX)).collect().await?;
+        let audit = Audit {
+            values: BTreeMap::from_iter(values),
+            ..Audit::default()
+        };
         let keys = Watch::prefix(PREFIX).resolved_every(RESOLVED_INTERVAL);
         let watcher = client.watch(keys).await?;
         let (end, ending) = watch::channel(Timestamp(u64::MAX));
         let mut task = JoinSet::new();
-        task.spawn(follow(client.clone(), watcher, ending, random));
+        task.spawn(follow(client.clone(), watcher, audit, ending, random));
         Ok(Auditor { client, end, task })
     }
 
@@ -98,10 +104,10 @@ impl Auditor {
 async fn follow(
     client: TransactionClient,
     mut watcher: Watcher,
+    mut audit: Audit,
     end: watch::Receiver<Timestamp>,
     mut random: Prng,
 ) -> Result<Audit, Failure> {
-    let mut audit = Audit::default();
     while audit.resolved < *end.borrow() {
         let batch = watcher.next().await?;
         for change in batch.changes {

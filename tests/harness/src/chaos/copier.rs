@@ -3,24 +3,23 @@
 //!
 //! The tool saves its position after it prints, so it may repeat changes after a kill.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
-use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tinykv_checker::{Action, Operation, Outcome};
 use tinykv_env::Prng;
 use tokio::io::AsyncReadExt;
-use tokio::process::Command;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::load::PREFIX;
-use crate::{Cluster, Site};
+use super::contents::{Contents, Line, abbreviate};
+use super::ctl::Ctl;
+use super::load::{History, PREFIX};
 
 /// Timeout for the first position, and for catching up after the last fault.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -28,6 +27,8 @@ const LIMIT: Duration = Duration::from_secs(60);
 const FIRST_LIFETIME: Duration = Duration::from_millis(250);
 /// The tool's exit code if the cluster is unreachable.
 const UNREACHABLE: i32 = 2;
+/// The name of the position file in the tool's directory.
+const POSITION_FILE: &str = "position";
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -40,47 +41,56 @@ pub struct CopyReport {
     pub changes: u64,
     /// Number of acknowledged puts and swaps, all of which were received.
     pub acknowledged: u64,
-    /// Number of keys in the copy and in the export.
+    /// Number of keys in the copy.
     pub keys: u64,
+}
+
+/// The state of the writers when a copier stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writers {
+    /// They have stopped, so the copy must come to equal an export.
+    Stopped,
+    /// They continue, so the copy need only receive the writes so far.
+    Running,
 }
 
 /// The task that restarts the process. Dropping it kills the process.
 pub(super) struct Copier {
+    history: Arc<History>,
+    /// The time in `history` at which the first position had been saved.
+    opened: u64,
     stop: oneshot::Sender<()>,
     task: JoinSet<Result<Mirror, Failure>>,
 }
 
 /// The copy, and the means to continue it.
 struct Mirror {
-    binary: PathBuf,
-    placements: String,
-    position_file: PathBuf,
-    values: BTreeMap<String, String>,
+    ctl: Ctl,
+    contents: Contents,
     /// The key and value of every put that was received.
     puts: BTreeSet<(String, String)>,
     report: CopyReport,
 }
 
-/// A line of `watch` or `export`. A delete has no value.
-#[derive(Deserialize)]
-struct Line {
-    key: String,
-    value: Option<String>,
-}
-
 impl Copier {
-    /// Returns once the first position is saved. The prefix must have no keys until then.
-    pub(super) async fn start(cluster: &Cluster, mut random: Prng) -> Result<Copier, Failure> {
+    /// Begins a new copy with the current values, and returns once the first position is saved.
+    pub(super) async fn start(
+        ctl: Ctl,
+        history: &Arc<History>,
+        mut random: Prng,
+    ) -> Result<Copier, Failure> {
+        let position_file = ctl.dir.join(POSITION_FILE);
+        if position_file.exists() {
+            std::fs::remove_file(&position_file)?;
+        }
         let mut mirror = Mirror {
-            binary: cluster.binary().to_owned(),
-            placements: cluster.placements().join(","),
-            position_file: cluster.log_dir().join("position"),
-            values: BTreeMap::new(),
+            ctl,
+            contents: Contents::default(),
             puts: BTreeSet::new(),
             report: CopyReport::default(),
         };
         let begin = Instant::now();
-        while !mirror.position_file.exists() {
+        while !position_file.exists() {
             if begin.elapsed() > LIMIT {
                 return Err(format!("`watch` saved no position within {LIMIT:?}").into());
             }
@@ -96,17 +106,25 @@ impl Copier {
             }
             Ok(mirror)
         });
-        Ok(Copier { stop, task })
+        Ok(Copier {
+            history: Arc::clone(history),
+            opened: history.now(),
+            stop,
+            task,
+        })
     }
 
-    /// Waits until the copy equals an export and has received every acknowledged put and swap.
-    pub(super) async fn stop(mut self, history: &[Operation]) -> Result<CopyReport, Failure> {
+    /// Waits until the copy has received every put and swap that was acknowledged since its start, and,
+    /// without writers, until it equals an export.
+    pub(super) async fn stop(mut self, writers: Writers) -> Result<CopyReport, Failure> {
         // A task that has already failed returns its error below.
         let _ = self.stop.send(());
         let mut mirror = self.task.join_next().await.expect("there is one task")??;
-        let acknowledged: BTreeSet<_> = history.iter().filter_map(acknowledged_put).collect();
+        let operations = self.history.operations();
+        let watched = operations.iter().filter(|it| it.begin >= self.opened);
+        let acknowledged: BTreeSet<_> = watched.filter_map(acknowledged_put).collect();
         let begin = Instant::now();
-        while let Some(difference) = mirror.difference(&acknowledged).await? {
+        while let Some(difference) = mirror.difference(&acknowledged, writers).await {
             if begin.elapsed() > LIMIT {
                 return Err(difference.into());
             }
@@ -114,7 +132,7 @@ impl Copier {
         }
         let report = CopyReport {
             acknowledged: acknowledged.len() as u64,
-            keys: mirror.values.len() as u64,
+            keys: mirror.contents.len() as u64,
             ..mirror.report
         };
         if [report.kills, report.acknowledged, report.keys].contains(&0) {
@@ -129,9 +147,8 @@ impl Mirror {
     /// Runs the process for `life`, kills it, and applies its output. Returns `false` if it exited
     /// earlier because the cluster was unreachable.
     async fn watch_for(&mut self, life: Duration) -> Result<bool, Failure> {
-        let mut command = self.ctl()?;
-        command.args(["-o", "json", "watch", "--prefix", PREFIX, "--position-file"]);
-        let mut child = command.arg(&self.position_file).spawn()?;
+        let line = format!("watch --prefix {PREFIX} --values --position-file {POSITION_FILE}");
+        let mut child = self.ctl.command(&line)?.spawn()?;
         let mut pipe = child.stdout.take().expect("the output is piped");
         let kill = async {
             if timeout(life, child.wait()).await.is_err() {
@@ -139,12 +156,18 @@ impl Mirror {
             }
             child.wait_with_output().await
         };
-        let mut printed = String::new();
-        let (output, _) = tokio::try_join!(kill, pipe.read_to_string(&mut printed))?;
+        let mut printed = Vec::new();
+        let (output, _) = tokio::try_join!(kill, pipe.read_to_end(&mut printed))?;
         // The kill may cut the last line.
+        let printed = String::from_utf8_lossy(&printed);
         let (lines, _) = printed.rsplit_once('\n').unwrap_or_default();
         for line in lines.lines() {
-            self.apply(serde_json::from_str(line)?);
+            let line: Line = serde_json::from_str(line)?;
+            self.report.changes += 1;
+            if let Some(value) = line.value.clone() {
+                self.puts.insert((line.key.clone(), abbreviate(value)));
+            }
+            self.contents.apply(line)?;
         }
         match (output.status.signal(), output.status.code()) {
             (Some(libc::SIGKILL), _) => Ok(true),
@@ -153,52 +176,24 @@ impl Mirror {
         }
     }
 
-    fn apply(&mut self, Line { key, value }: Line) {
-        self.report.changes += 1;
-        match value {
-            Some(value) => {
-                self.puts.insert((key.clone(), value.clone()));
-                self.values.insert(key, value)
-            }
-            None => self.values.remove(&key),
-        };
-    }
-
     /// Describes the first put that is missing, or the first difference from a new export.
     async fn difference(
         &self,
         acknowledged: &BTreeSet<(String, String)>,
-    ) -> Result<Option<String>, Failure> {
+        writers: Writers,
+    ) -> Option<String> {
         if let Some(put) = acknowledged.difference(&self.puts).next() {
-            return Ok(Some(format!("W1: the put {put:?} was never received")));
+            return Some(format!("W1: the put {put:?} was never received"));
+        } else if writers == Writers::Running {
+            return None;
         }
-        let mut command = self.ctl()?;
-        command.args(["export", "--records", "jsonl", "--prefix", PREFIX]);
-        let output = command.output().await?;
-        if !output.status.success() {
-            return Ok(Some(format!("the export failed: {output:?}")));
+        match Contents::export(&self.ctl, &format!("--prefix {PREFIX}")).await {
+            Ok(exported) => {
+                let difference = exported.without_elements().difference(&self.contents)?;
+                Some(format!("W2: {difference}"))
+            }
+            Err(problem) => Some(problem),
         }
-        let mut exported = BTreeMap::new();
-        for line in serde_json::Deserializer::from_slice(&output.stdout).into_iter() {
-            let Line { key, value } = line?;
-            exported.insert(key, value.ok_or("an exported key has no value")?);
-        }
-        Ok(exported.keys().chain(self.values.keys()).find_map(|key| {
-            let (copied, stored) = (self.values.get(key), exported.get(key));
-            (copied != stored).then(|| format!("W2: {key} is {stored:?}, its copy {copied:?}"))
-        }))
-    }
-
-    fn ctl(&self) -> std::io::Result<Command> {
-        let mut command = Command::new(&self.binary);
-        command
-            .args(["-u", &self.placements])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
-        Site::default().prepare(command.as_std_mut())?;
-        Ok(command)
     }
 }
 

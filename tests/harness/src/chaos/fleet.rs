@@ -51,10 +51,11 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Configures and starts all processes.
-    pub(super) fn start(
+    /// Configures all processes, on the hosts that `host` names. Starts only the second cluster.
+    pub(super) fn plan(
         binary: &Path,
         network: &mut Network,
+        host: fn(Node) -> Host,
         wants: &Requirements,
         random: &mut Prng,
     ) -> Result<Fleet, String> {
@@ -68,7 +69,7 @@ impl Fleet {
         let mut clocks = Vec::new();
         let mut planned = Vec::new();
         for node in 0..PLACEMENTS + STORES {
-            let mut process = network.plan(Host::Own(Fleet::node(node))).map_err(failed)?;
+            let mut process = network.plan(host(Fleet::node(node))).map_err(failed)?;
             let site = &mut process.site;
             if !wants.disks.is_empty() {
                 let kind = wants.disks[node % wants.disks.len()];
@@ -96,7 +97,6 @@ impl Fleet {
             cluster =
                 cluster.with_store_arguments(&["--verify-every-s=2", "--verify-mib-per-s=64"]);
         }
-        cluster.start_all().map_err(failed)?;
         let mut neighbour = None;
         if wants.neighbour {
             let planned = network
@@ -112,6 +112,18 @@ impl Fleet {
             clocks,
             _dir: dir,
         })
+    }
+
+    /// Fails if a process other than `leaving` has exited by itself.
+    pub(super) fn check_running(&mut self, leaving: Option<Node>) -> Result<(), String> {
+        for node in self.cluster.nodes() {
+            if leaving != Some(node)
+                && let Some(status) = self.cluster.poll_exit(node).map_err(|it| it.to_string())?
+            {
+                return Err(format!("{node:?} ended by itself: {status}"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the node index of a process.

@@ -46,6 +46,8 @@ pub(super) struct History {
     inner: Mutex<Inner>,
     /// Number of successful calls so far.
     succeeded: AtomicU64,
+    /// Number of callers so far, in all loads.
+    callers: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +63,7 @@ impl History {
             begin: Instant::now(),
             inner: Mutex::default(),
             succeeded: AtomicU64::new(0),
+            callers: AtomicU64::new(0),
         })
     }
 
@@ -79,8 +82,14 @@ impl History {
         self.succeeded.load(Ordering::Relaxed)
     }
 
-    fn now(&self) -> u64 {
+    /// Returns the time as operations record it.
+    pub(super) fn now(&self) -> u64 {
         self.begin.elapsed().as_nanos() as u64
+    }
+
+    /// Returns a number that no other caller has.
+    fn new_caller(&self) -> u64 {
+        self.callers.fetch_add(1, Ordering::Relaxed)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -228,12 +237,12 @@ impl Load {
     ) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
-        for client in 0..CLIENTS {
+        for _ in 0..CLIENTS {
             let raw = placements.raw_client(DEADLINE);
-            for call in 0..CALLS {
+            for _ in 0..CALLS {
                 let caller = Caller {
                     client: raw.clone(),
-                    number: client * CALLS + call,
+                    number: history.new_caller(),
                     history: Arc::clone(history),
                     stop: Arc::clone(&stop),
                     random: random.fork(),
@@ -250,29 +259,30 @@ impl Load {
         }
     }
 
-    /// Stops the clients and waits for the calls in flight. Then reads every key once more, so that
-    /// the history shows whether the last acknowledged write survived.
-    ///
-    /// # Errors
-    /// A key cannot be read.
-    pub(super) async fn stop(mut self, placements: &Placements) -> Result<(), String> {
+    /// Stops the clients and waits for the calls in flight.
+    pub(super) async fn finish(mut self) -> Result<(), String> {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(|error| error.to_string())?;
         }
-        let mut keys: Vec<String> = self
-            .history
-            .operations()
-            .into_iter()
-            .map(|o| o.key)
-            .collect();
+        Ok(())
+    }
+
+    /// Stops the clients. Then reads every key once more, so that the history shows whether the last
+    /// acknowledged write survived.
+    ///
+    /// # Errors
+    /// A key cannot be read.
+    pub(super) async fn stop(self, placements: &Placements) -> Result<(), String> {
+        let history = Arc::clone(&self.history);
+        self.finish().await?;
+        let mut keys: Vec<String> = history.operations().into_iter().map(|o| o.key).collect();
         keys.sort_unstable();
         keys.dedup();
         let client = placements.raw_client(LAST_DEADLINE);
+        let number = history.new_caller();
         for key in &keys {
-            let number = CLIENTS * CALLS;
-            if self.history.call(&client, number, key, Action::Get).await == Outcome::DefinitelyNot
-            {
+            if history.call(&client, number, key, Action::Get).await == Outcome::DefinitelyNot {
                 return Err(format!("{key} cannot be read within {LAST_DEADLINE:?}"));
             }
         }

@@ -25,9 +25,9 @@ use tokio::time::sleep;
 use super::disk::Kind;
 use super::fleet::{Fleet, Requirements};
 use super::load::{DISK_FULL, History};
-use crate::FakeClock;
-use crate::network::Network;
+use crate::network::{Host, Network};
 use crate::tool::find;
+use crate::{FakeClock, Node};
 use partition::Shape;
 
 /// A kind of fault.
@@ -81,6 +81,22 @@ pub enum Nemesis {
     Clock,
 }
 
+/// The operator's tasks that a nemesis may interrupt in a combined run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Severity {
+    /// Any task: the nemesis loses no data, and tolerates a process that exits.
+    Mild,
+    /// Only rotations.
+    Severe,
+}
+
+/// The processes that a nemesis strikes, if it takes them in turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Victims {
+    All,
+    One,
+}
+
 /// Counters and measurements of the injected faults, by name.
 pub(super) type FaultStats = BTreeMap<&'static str, u64>;
 
@@ -93,9 +109,22 @@ pub(super) struct FaultContext<'a> {
     pub(super) history: &'a History,
     /// Upper limit on the randomly chosen duration of a fault.
     pub(super) fault_time_max: Duration,
+    pub(super) victims: Victims,
 }
 
 impl FaultContext<'_> {
+    fn host(&self, node: Node) -> Host {
+        self.network.host_at(self.fleet.cluster.address(node))
+    }
+
+    /// Returns all candidates, or a random one.
+    fn victims(&mut self, candidates: Vec<Node>) -> Vec<Node> {
+        match self.victims {
+            Victims::All => candidates,
+            Victims::One => Vec::from_iter(self.random.pick(&candidates).copied()),
+        }
+    }
+
     fn count(&mut self, what: &'static str, times: u64) {
         *self.fired.entry(what).or_default() += times;
     }
@@ -146,6 +175,43 @@ impl Nemesis {
             log_disks: self == Nemesis::Log,
             neighbour: self == Nemesis::Vanish,
         }
+    }
+
+    /// Returns `None` if the nemesis needs an environment that a combined run lacks.
+    pub(super) fn severity(self) -> Option<Severity> {
+        match self {
+            Nemesis::Kill
+            | Nemesis::Pause
+            | Nemesis::Isolate
+            | Nemesis::Halves
+            | Nemesis::Ring
+            | Nemesis::Bridge
+            | Nemesis::OneWay
+            | Nemesis::Leaders
+            | Nemesis::SlowNetwork
+            | Nemesis::PowerExt4 => Some(Severity::Mild),
+            Nemesis::Restart
+            | Nemesis::Wipe
+            | Nemesis::Fsync
+            | Nemesis::Rot
+            | Nemesis::HungDisk
+            | Nemesis::SlowDisk
+            | Nemesis::DiskFull
+            | Nemesis::Descriptors => Some(Severity::Severe),
+            // The sites must keep their clocks in step.
+            Nemesis::Clock => None,
+            Nemesis::Vanish | Nemesis::PowerXfs | Nemesis::Quota | Nemesis::Log => None,
+        }
+    }
+
+    /// Returns whether the nemesis waits for the effect of writes, which a standby refuses.
+    pub(super) fn needs_writes(self) -> bool {
+        matches!(self, Nemesis::Fsync | Nemesis::HungDisk | Nemesis::SlowDisk)
+    }
+
+    /// Returns whether the nemesis destroys replicas, so that the others must be complete before it.
+    pub(super) fn loses_replicas(self) -> bool {
+        matches!(self, Nemesis::Wipe | Nemesis::Fsync | Nemesis::Rot)
     }
 
     /// Returns the counters that must be nonzero for the run to be meaningful.

@@ -1,14 +1,13 @@
 //! Runs the same transactions with and without the serializable option. The checker must find write skew
 //! and phantoms without it, and no cycle with it (T5).
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tinykv_client::TransactionClient;
 use tinykv_env::Prng;
 use tinykv_isolation::tables::Tables;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -23,48 +22,49 @@ const ROUNDS_MIN: u64 = 500;
 
 /// The running clients. Dropping this value aborts them.
 pub(super) struct Serializability {
-    is_closing: Arc<AtomicBool>,
+    /// The client for the audit, once the run is closing.
+    auditor: watch::Sender<Option<TransactionClient>>,
     tasks: JoinSet<Result<u64, String>>,
 }
 
 impl Serializability {
+    /// Starts the clients on new tables, which are named after `series`.
     pub(super) async fn start(
         placements: &Placements,
+        series: u64,
         random: &mut Prng,
     ) -> Result<Serializability, String> {
-        let clients = [
-            connect(placements, DEADLINE).await?,
-            connect(placements, AUDIT_DEADLINE).await?,
-        ];
-        let (is_closing, mut tasks) = (Arc::<AtomicBool>::default(), JoinSet::new());
+        let client = connect(placements, DEADLINE).await?;
+        let (auditor, mut tasks) = (watch::Sender::new(None), JoinSet::new());
         for is_serializable in [false, true] {
+            let prefixes = [1, 4].map(|part| format!("c{part}~table-{series}-{is_serializable}"));
             tasks.spawn(run(
-                clients.clone(),
+                client.clone(),
+                Tables::new(prefixes, is_serializable),
                 is_serializable,
-                Arc::clone(&is_closing),
+                auditor.subscribe(),
                 random.fork(),
             ));
         }
-        Ok(Serializability { is_closing, tasks })
+        Ok(Serializability { auditor, tasks })
     }
 
-    /// Checks both histories, and returns the number of serializable commits.
-    pub(super) async fn stop(self) -> Result<u64, String> {
-        self.is_closing.store(true, Ordering::Relaxed);
+    /// Checks both histories against the cluster at `placements`, and returns the number of serializable
+    /// commits.
+    pub(super) async fn stop(self, placements: &Placements) -> Result<u64, String> {
+        let auditor = connect(placements, AUDIT_DEADLINE).await?;
+        self.auditor.send_replace(Some(auditor));
         self.tasks.join_all().await.into_iter().sum()
     }
 }
 
 async fn run(
-    [client, auditor]: [TransactionClient; 2],
+    mut client: TransactionClient,
+    tables: Tables,
     is_serializable: bool,
-    is_closing: Arc<AtomicBool>,
+    auditor: watch::Receiver<Option<TransactionClient>>,
     mut random: Prng,
 ) -> Result<u64, String> {
-    let tables = Tables::new(
-        [1, 4].map(|part| format!("c{part}~table-{is_serializable}")),
-        is_serializable,
-    );
     let (mut rounds, mut round) = (interval(ROUND_INTERVAL), 0);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -72,10 +72,10 @@ async fn run(
             [(); ROUND_TRANSACTIONS].map(|()| tables.transact(&client, round / 2, random.fork()));
         let _failures_are_in_the_history = join_all(transactions).await;
         round += 1;
-        if !is_closing.load(Ordering::Relaxed) {
+        let Some(auditor) = auditor.borrow().clone() else {
             rounds.tick().await;
             continue;
-        }
+        };
         let verdict = tables
             .audit(&auditor)
             .await
@@ -87,5 +87,6 @@ async fn run(
         } else if round >= ROUNDS_MIN {
             return Err(format!("the tables showed nothing: {verdict:?}"));
         }
+        client = auditor;
     }
 }

@@ -41,14 +41,16 @@ struct Bank {
 }
 
 impl Tellers {
+    /// Starts the clients on new accounts, which are named after `round`.
     pub(super) async fn start(
         placements: &Placements,
+        round: u64,
         random: &mut Prng,
     ) -> Result<Tellers, String> {
         let bank = Arc::new(Bank {
             history: History::default(),
             accounts: (0..PARTS)
-                .map(|part| format!("c{part}{ACCOUNT_SUFFIX}"))
+                .map(|part| format!("c{part}~{round}{ACCOUNT_SUFFIX}"))
                 .collect(),
             opened: Instant::now(),
             is_closing: AtomicBool::new(false),

@@ -23,9 +23,9 @@ const SPLITS_MAX: u64 = 30;
 /// Counts of the requested topology changes, by result.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Changes {
-    splits: u64,
-    transfers: u64,
-    moves: u64,
+    pub(super) splits: u64,
+    pub(super) transfers: u64,
+    pub(super) moves: u64,
     /// Number of requests that did not complete in time.
     given_up: u64,
 }

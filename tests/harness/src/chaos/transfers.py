@@ -1,6 +1,6 @@
 """Moves money between keys of different regions by WATCH and MULTI until standard input ends.
 
-Arguments: the number of accounts, then the stores. Prints the number of transfers; fails if a sum is not 0.
+Arguments: the number of accounts, then the stores' URLs. Prints the number of transfers; fails if a sum is not 0.
 """
 
 import os
@@ -15,8 +15,8 @@ from redis.retry import Retry
 
 ACCOUNTS = [f"c{part}~money" for part in range(int(sys.argv[1]))]
 STORES = [
-    redis.Redis.from_url(f"redis://{address}", socket_timeout=3, socket_connect_timeout=1, retry=Retry(NoBackoff(), 0))
-    for address in sys.argv[2:]
+    redis.Redis.from_url(url, socket_timeout=3, socket_connect_timeout=1, retry=Retry(NoBackoff(), 0))
+    for url in sys.argv[2:]
 ]
 closing = threading.Event()
 transfers = []

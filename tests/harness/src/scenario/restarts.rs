@@ -84,7 +84,7 @@ pub async fn restart_with_new_ip(
 ) -> Result<(), String> {
     stop(cluster, node).await?;
     let started = network
-        .assign_new_ip(Host::Own(node))
+        .assign_new_ip(network.host_at(cluster.address(node)))
         .and_then(|()| cluster.start(node));
     started.map_err(|error| error.to_string())?;
     wait_until_healthy(cluster.address(node), STEP_TIMEOUT).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use tinykv_cluster::chaos::{self, Nemesis, Options, Report, RunOutcome};
+use tinykv_cluster::chaos::{self, Nemesis, Options, Report, Reports, RunOutcome};
 use tinykv_cluster::skip;
 
 use crate::{ledger, program};
@@ -21,6 +21,10 @@ pub(crate) struct Args {
     /// Total duration of fault injection, divided among the nemeses
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Instead run two sites with all features, an operator and mixed faults. They begin with this
+    /// tinykv-ctl of release 0.1.4, and are upgraded
+    #[arg(long, value_name = "FILE")]
+    combined: Option<PathBuf>,
     /// Seed for all random choices
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -78,6 +82,13 @@ fn run(args: &Args) -> Result<ExitCode, String> {
         fault_time_max: Duration::MAX,
         limit: Duration::from_secs(10 * args.seconds + 3_600),
     };
+    if let Some(old) = &args.combined {
+        let outcome = chaos::run_combined(&program::ctl_or(Some(old))?, &binary, &options)?;
+        return conclude(outcome, |report| {
+            println!("{report}");
+            record(args, &report)
+        });
+    }
     let survived = |report: &Report| {
         println!("{report}");
         record(args, report)?;
@@ -85,43 +96,52 @@ fn run(args: &Args) -> Result<ExitCode, String> {
         let holds = report.succeeded >= report.seconds * rate;
         program::require(holds, &format!("{rate} operations succeed each second"))
     };
-    match chaos::run(&binary, &options, survived)? {
+    let outcome = chaos::run(&binary, &options, survived)?;
+    conclude(outcome, |reports| summarize(args, reports))
+}
+
+/// Passes the results of a finished run to `show`, or says why there are none.
+fn conclude<T>(
+    outcome: RunOutcome<T>,
+    show: impl FnOnce(T) -> Result<(), String>,
+) -> Result<ExitCode, String> {
+    match outcome {
         RunOutcome::Interrupted => {
             println!("interrupted; nothing is left behind");
-            Ok(ExitCode::FAILURE)
+            return Ok(ExitCode::FAILURE);
         }
-        RunOutcome::Skipped(reason) => {
-            skip("chaos", &reason);
-            Ok(ExitCode::SUCCESS)
-        }
-        RunOutcome::Done(reports, skipped) => {
-            for (nemesis, reason) in &skipped {
-                skip(&nemesis.name(), reason);
-                let skipped = SkippedNemesis {
-                    nemesis: nemesis.name(),
-                    skipped: reason.clone(),
-                };
-                record(args, &skipped)?;
-            }
-            println!(
-                "{} nemeses survived in {} s, {} skipped; {} operations succeeded",
-                reports.len(),
-                reports.iter().map(|report| report.seconds).sum::<u64>(),
-                skipped.len(),
-                reports.iter().map(|report| report.succeeded).sum::<u64>()
-            );
-            let total = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
-            println!(
-                "feeds: {} raw changes through {} kills; {} transactional changes and {} resolved \
-                 timestamps",
-                total(|report| report.copy.changes),
-                total(|report| report.copy.kills),
-                total(|report| report.audit.changes),
-                total(|report| report.audit.resolved)
-            );
-            Ok(ExitCode::SUCCESS)
-        }
+        RunOutcome::Skipped(reason) => skip("chaos", &reason),
+        RunOutcome::Done(results) => show(results)?,
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn summarize(args: &Args, (reports, skipped): Reports) -> Result<(), String> {
+    for (nemesis, reason) in &skipped {
+        skip(&nemesis.name(), reason);
+        let skipped = SkippedNemesis {
+            nemesis: nemesis.name(),
+            skipped: reason.clone(),
+        };
+        record(args, &skipped)?;
+    }
+    println!(
+        "{} nemeses survived in {} s, {} skipped; {} operations succeeded",
+        reports.len(),
+        reports.iter().map(|report| report.seconds).sum::<u64>(),
+        skipped.len(),
+        reports.iter().map(|report| report.succeeded).sum::<u64>()
+    );
+    let total = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
+    println!(
+        "feeds: {} raw changes through {} kills; {} transactional changes and {} resolved \
+                 timestamps",
+        total(|report| report.copy.changes),
+        total(|report| report.copy.kills),
+        total(|report| report.audit.changes),
+        total(|report| report.audit.resolved)
+    );
+    Ok(())
 }
 
 fn record(args: &Args, figures: &impl Serialize) -> Result<(), String> {

@@ -13,7 +13,7 @@ use crate::scenario::restart_with_new_ip;
 
 pub(super) async fn restart(scene: &mut FaultContext<'_>) -> Result<(), String> {
     scene.network.set_round_trip(Duration::from_millis(30));
-    for node in scene.fleet.cluster.nodes() {
+    for node in scene.victims(scene.fleet.cluster.nodes()) {
         restart_with_new_ip(&mut scene.fleet.cluster, scene.network, node).await?;
         scene.count("restarted", 1);
     }
@@ -57,10 +57,11 @@ pub(super) async fn vanish(scene: &mut FaultContext<'_>) -> Result<(), Box<dyn E
 
 pub(super) async fn slow_down(scene: &mut FaultContext<'_>) -> io::Result<()> {
     let node = scene.fleet.pick_target(scene.random).await;
+    let host = scene.host(node);
     let (network, random) = (&mut *scene.network, &mut *scene.random);
     network.set_round_trip(Duration::from_millis(random.between(2, 300)));
     network.set_look_up_time(Duration::from_millis(random.below(5_000)));
-    network.limit_bandwidth(Host::Own(node), random.between(2, 20));
+    network.limit_bandwidth(host, random.between(2, 20));
     scene.fleet.cluster.kill(node)?;
     scene.fleet.cluster.start(node)?;
     scene.count("slowed", 1);

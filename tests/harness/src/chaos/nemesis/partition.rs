@@ -45,12 +45,12 @@ pub(super) async fn inject(scene: &mut FaultContext<'_>, shape: Shape) -> Result
             scene.fleet.pick_target(scene.random).await,
         )],
     };
-    let host = |index| match index {
-        CLIENTS => Host::Clients,
-        _ => Host::Own(Fleet::node(index)),
-    };
-    for (from, to) in cut(shape, &targets, scene.random) {
-        scene.network.cut(host(from), host(to));
+    for link in cut(shape, &targets, scene.random) {
+        let [from, to] = <[usize; 2]>::from(link).map(|index| match index {
+            CLIENTS => Host::Clients,
+            _ => scene.host(Fleet::node(index)),
+        });
+        scene.network.cut(from, to);
     }
     scene.sleep_between(1_000, 6_000).await;
     let dropped = scene.network.heal();

@@ -6,7 +6,7 @@ use crate::chaos::fleet::STORES;
 use crate::rot::{damage_table, wait_until_repaired};
 
 pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
-    for node in (0..STORES).map(Node::Store) {
+    for node in scene.victims((0..STORES).map(Node::Store).collect()) {
         let cluster = &scene.fleet.cluster;
         if let Some(table) = damage_table(cluster, node, scene.random.below(100)) {
             wait_until_repaired(cluster, &table).await?;

@@ -6,7 +6,7 @@ use crate::health::wait_until_healthy;
 
 pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
-    for node in scene.fleet.cluster.nodes() {
+    for node in scene.victims(scene.fleet.cluster.nodes()) {
         scene.fleet.cluster.kill(node).map_err(failed)?;
         scene.sleep_between(0, 1_000).await;
         let cluster = &mut scene.fleet.cluster;
