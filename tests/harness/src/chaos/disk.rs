@@ -173,9 +173,11 @@ impl Disk {
     /// Frees the space allocated by [`Disk::fill`].
     pub(super) fn remove_ballast(&self) -> Result<(), String> {
         match std::fs::remove_file(self.ballast()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
-            _ => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            // Otherwise a power cut could bring the file back.
+            _ => File::open(&self.mount).and_then(|dir| dir.sync_all()),
         }
+        .map_err(|error| error.to_string())
     }
 
     fn ballast(&self) -> PathBuf {
