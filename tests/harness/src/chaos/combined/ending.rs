@@ -158,10 +158,12 @@ async fn delete_mvcc_keys(ctl: &Ctl) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Returns the size of the files in the engines of a site's stores.
+/// Returns the size of the tables and value files of a site's stores.
 fn table_bytes(fleet: &Fleet) -> u64 {
     let dirs = (0..STORES).map(|it| fleet.cluster.data_dir(Node::Store(it)).join("engine/lsm"));
     let files = dirs.flat_map(|it| it.read_dir()).flatten().flatten();
+    // A manifest grows to a fixed limit, however little data there is.
+    let files = files.filter(|it| !it.file_name().as_encoded_bytes().starts_with(b"MANIFEST"));
     // A file that is removed meanwhile has no size.
     files.flat_map(|it| it.metadata()).map(|it| it.len()).sum()
 }
