@@ -131,8 +131,8 @@ impl<S: StateMachine> Replica<S> {
         for message in ready.send.drain(..) {
             self.send(message, run);
         }
-        // Bound followers would notice only slowly that this peer has stepped down. They are told after
-        // its last messages, because a successor ignores a `TimeoutNow` from a leader that it has forgotten.
+        // A former leader sends `Disown`, because bound followers would notice its step down only slowly.
+        // `Disown` follows the Raft messages: a successor that has forgotten its leader ignores `TimeoutNow`.
         if ready
             .leadership
             .is_some_and(|it| before.role == Role::Leader && before.term == it.term)

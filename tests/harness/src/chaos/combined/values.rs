@@ -22,7 +22,7 @@ const LONG_TTL: Duration = Duration::from_secs(86_400);
 /// A key with the short time to live must be gone this long after its acknowledgement.
 const EXPIRED_AFTER: Duration = Duration::from_secs(30);
 
-/// What a write leaves in a key.
+/// The state of a key after one write.
 #[derive(Clone, Debug, Default)]
 struct Version {
     /// `None` after a delete.

@@ -32,7 +32,7 @@ pub(super) struct Cost {
     pub(super) longest_wait: Duration,
 }
 
-/// What is sampled.
+/// The control groups and directories that the samples cover.
 #[derive(Clone)]
 pub(super) struct Meter {
     /// The files that list the processes of the groups.
