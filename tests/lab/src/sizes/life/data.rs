@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tinykv_client::{Error, RawClient};
 use tinykv_env::Prng;
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -37,7 +38,8 @@ pub(super) struct Records {
 
 /// The running callers. Dropping this value aborts them.
 pub(super) struct Load {
-    longest_wait_us: Arc<AtomicU64>,
+    /// A caller holds a read lock during each call.
+    longest_wait_us: Arc<RwLock<AtomicU64>>,
     /// A caller ends only if a call is refused.
     callers: JoinSet<Error>,
 }
@@ -77,12 +79,13 @@ impl Records {
 impl Load {
     /// Starts callers that get random records, and put new ones between them.
     pub(super) fn start(client: &RawClient, records: Records) -> Load {
-        let (longest_wait_us, mut callers) = (Arc::<AtomicU64>::default(), JoinSet::new());
+        let (longest_wait_us, mut callers) = (Arc::<RwLock<AtomicU64>>::default(), JoinSet::new());
         for seed in 0..CALLERS as u64 {
             let (client, longest) = (client.clone(), Arc::clone(&longest_wait_us));
             callers.spawn(async move {
                 let mut random = Prng::new(seed);
                 loop {
+                    let longest = longest.read().await;
                     let began = Instant::now();
                     // A put that was sent to a killed store is undetermined.
                     if let Err(error @ Error::DefinitelyNot { .. }) =
@@ -91,6 +94,7 @@ impl Load {
                         return error;
                     }
                     longest.fetch_max(began.elapsed().as_micros() as u64, Ordering::Relaxed);
+                    drop(longest);
                     sleep(PAUSE).await;
                 }
             });
@@ -101,12 +105,17 @@ impl Load {
         }
     }
 
-    /// Returns the duration of the slowest call since the last time, or the error of a refused call.
-    pub(super) fn take_longest_wait(&mut self) -> Outcome<Duration> {
+    /// Waits for the calls in flight. Returns the duration of the slowest call since the last time, or the
+    /// error of a refused call.
+    pub(super) async fn take_longest_wait(&mut self) -> Outcome<Duration> {
+        let longest = self
+            .longest_wait_us
+            .write()
+            .await
+            .swap(0, Ordering::Relaxed);
         if let Some(refusal) = self.callers.try_join_next() {
             return Err(format!("a call of the load was refused: {}", refusal?).into());
         }
-        let longest = self.longest_wait_us.swap(0, Ordering::Relaxed);
         Ok(Duration::from_micros(longest))
     }
 }

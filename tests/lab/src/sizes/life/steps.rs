@@ -118,7 +118,7 @@ impl Life {
 
     /// Runs a step, waits for the cluster to come to rest, and checks the result.
     pub(super) async fn measure(&mut self, step: Step) -> Outcome<Cost> {
-        self.load.take_longest_wait()?;
+        self.load.take_longest_wait().await?;
         let meter = self.meter.clone();
         let work = async {
             let began = Instant::now();
@@ -130,9 +130,7 @@ impl Life {
             Ok(time)
         };
         let (time, cost) = meter.during(work).await?;
-        // The calls that waited for the step have not all returned yet.
-        sleep(Duration::from_secs(1)).await;
-        let longest_wait = self.load.take_longest_wait()?;
+        let longest_wait = self.load.take_longest_wait().await?;
         self.check(step).await?;
         Ok(Cost {
             time,
