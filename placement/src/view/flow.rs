@@ -23,6 +23,13 @@ const WORK_WINDOW: Duration = Duration::from_secs(9);
 /// A report of less work than this at the leader counts as a pause.
 const PAUSE_WORK_MAX: u64 = 16 << 10;
 
+/// A report of this many times more or less work than the estimate begins a new load.
+const JUMP_FACTOR: u64 = 8;
+
+/// The part of its interval that the first report of a new load counts for. The load may have begun,
+/// and also ended, at any moment of that interval.
+const FIRST_REPORT_CREDIT: Duration = Duration::from_secs(1);
+
 /// The approximate cost of a write at the leader and at a follower, as a multiple of a read's.
 const LEADER_WRITE_COST: u64 = 4;
 const FOLLOWER_WRITE_COST: u64 = 2;
@@ -34,7 +41,7 @@ pub struct Work {
     pub leader: u64,
     /// The work of each other store with a peer; at most `leader`.
     pub follower: u64,
-    /// The time that reports have covered since the last pause or split.
+    /// The time that reports have covered since the last pause, jump or split.
     pub sustained_for: Duration,
 }
 
@@ -44,7 +51,8 @@ impl Work {
         [self.leader, self.follower].map(|bytes| u32::try_from(bytes >> 10).unwrap_or(u32::MAX))
     }
 
-    /// Returns the estimate after a report. The first report after a pause or a split replaces it.
+    /// Returns the estimate after a report. A jump, or the first report after a pause or a split,
+    /// replaces it.
     fn after(self, counted: TrafficSample) -> Work {
         let average = |known: u64, weight: Duration, count: u64| {
             let sum = u128::from(known) * weight.as_millis() + u128::from(count) * 1_000;
@@ -53,12 +61,19 @@ impl Work {
         };
         let writes = |cost| counted.written.load().saturating_mul(cost);
         let leader = writes(LEADER_WRITE_COST).saturating_add(counted.read.load());
-        let (weight, sustained_for) = match average(0, Duration::ZERO, leader) {
-            ..PAUSE_WORK_MAX => (Duration::ZERO, Duration::ZERO),
-            _ => (
+        let rate = average(0, Duration::ZERO, leader);
+        // The estimate from before a split says nothing about the parts.
+        let is_jump = !self.sustained_for.is_zero()
+            && rate.max(self.leader) / JUMP_FACTOR >= rate.min(self.leader);
+        let (weight, sustained_for) = if rate < PAUSE_WORK_MAX {
+            (Duration::ZERO, Duration::ZERO)
+        } else if is_jump || self.leader < PAUSE_WORK_MAX {
+            (Duration::ZERO, FIRST_REPORT_CREDIT)
+        } else {
+            (
                 self.sustained_for.min(WORK_WINDOW),
                 self.sustained_for.saturating_add(counted.interval),
-            ),
+            )
         };
         Work {
             leader: average(self.leader, weight, leader),
@@ -214,32 +229,47 @@ mod tests {
         assert!(flow.at(now).read.bytes < 1_000, "{flow:?}");
     }
 
+    /// Reports reads of `kib` KiB a second. Returns the estimate, and for how many seconds it has lasted.
+    fn report(flow: &mut Flow, kib: u64, seconds: u64) -> (u64, u64) {
+        let mut sample = counted((seconds * kib) << 10, seconds);
+        sample.read.keys = 0;
+        flow.record(sample, SECOND);
+        let work = flow.work(SECOND);
+        (work.leader >> 10, work.sustained_for.as_secs())
+    }
+
     #[test]
     fn work_is_measured_anew_after_a_pause_or_a_split() {
         let mut flow = Flow::default();
-        let report = |flow: &mut Flow, kib: u64| {
-            let mut sample = counted((3 * kib) << 10, 3);
-            sample.read.keys = 0;
-            flow.record(sample, SECOND);
-            let work = flow.work(SECOND);
-            (work.leader >> 10, work.sustained_for.as_secs())
-        };
         assert_eq!(
-            [100, 300, 200, 200, 600, 1, 900].map(|kib| report(&mut flow, kib)),
+            [100, 300, 250, 250, 650, 1, 900].map(|kib| report(&mut flow, kib, 3)),
             [
-                (100, 3),
-                (200, 6),
-                (200, 9),
-                (200, 12),
-                (300, 15),
+                (100, 1),
+                (250, 4),
+                (250, 7),
+                (250, 10),
+                (350, 13),
                 (1, 0),
-                (900, 3)
+                (900, 1)
             ]
         );
         flow.on_split();
         assert_eq!(flow.work(SECOND).leader >> 10, 900);
-        assert_eq!(report(&mut flow, 50), (50, 3));
+        assert_eq!(report(&mut flow, 50, 3), (50, 3));
         assert_eq!(flow.work(17 * SECOND), Work::default());
+    }
+
+    #[test]
+    fn one_scan_of_a_region_is_not_a_sustained_load() {
+        for usual in [0, 40] {
+            let mut flow = Flow::default();
+            report(&mut flow, usual, 10);
+            report(&mut flow, usual, 10);
+            // The scan falls into two reports.
+            assert_eq!(report(&mut flow, 4_000, 10), (4_000, 1));
+            assert_eq!(report(&mut flow, 8_000, 3), (7_000, 4));
+            assert_eq!(report(&mut flow, usual, 3).0, usual);
+        }
     }
 
     #[test]

@@ -15,6 +15,8 @@ fn heat(world: &mut World, id: u64, read: u64, written: u64) {
         written: amount(written),
         interval: Duration::from_secs(seconds),
     };
+    // One report may stand for a single burst.
+    world.known(id).flow.record(counted, NOW);
     world.known(id).flow.record(counted, NOW);
 }
 
