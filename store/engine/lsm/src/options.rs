@@ -71,7 +71,7 @@ pub struct LsmOptions {
     pub table_bytes_max: u64,
     /// Number of level 0 tables that triggers a compaction.
     pub l0_compaction_files: usize,
-    /// Number of level 0 tables at which back-pressure begins.
+    /// Number of level 0 tables at which back-pressure begins. The tables of one ingest count as one.
     pub l0_slowdown_files: usize,
     /// Number of level 0 tables at which [`Pressure`](crate::Pressure) reaches its maximum and
     /// writes should stop.

@@ -7,6 +7,7 @@ use tinykv_sync::Mutex;
 use crate::LsmOptions;
 use crate::compaction::debt_bytes;
 use crate::snapshot::SuperVersion;
+use crate::version::Version;
 
 /// The degree and cause of back-pressure. The tree never rejects a write because of it, since
 /// committed entries must be applied. The caller uses it to throttle the admission of new work.
@@ -79,7 +80,7 @@ pub(crate) fn measure(state: &SuperVersion, options: &LsmOptions) -> Pressure {
         ),
         (
             ramp(
-                state.version.level(0).len() as f64,
+                level_zero_runs(&state.version) as f64,
                 options.l0_slowdown_files as f64,
                 options.l0_stop_files as f64,
             ),
@@ -108,6 +109,16 @@ pub(crate) fn measure(state: &SuperVersion, options: &LsmOptions) -> Pressure {
             worst
         }
     })
+}
+
+/// Counts the sorted runs of level 0. Ingested tables with one sequence number are disjoint, so together
+/// they cost a read no more than one table does.
+fn level_zero_runs(version: &Version) -> usize {
+    let runs = version.level(0).chunk_by(|a, b| {
+        let sequence = a.meta().sequence;
+        sequence.is_some() && sequence == b.meta().sequence
+    });
+    runs.count()
 }
 
 /// Returns 0 up to `low`, 1 from `high` upwards, and interpolates linearly in between.

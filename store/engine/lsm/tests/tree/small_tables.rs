@@ -96,6 +96,34 @@ fn small_tables_cause_no_pressure_during_a_large_compaction() {
     assert!(get(&lsm, "a007").is_some());
 }
 
+#[test]
+fn the_tables_of_one_ingest_cause_the_pressure_of_one() {
+    let env = SimEnv::new(1).shared();
+    let lsm = Lsm::open(env.clone(), Path::new("/tree"), options()).expect("open");
+    // These keys keep the ingested tables in level 0.
+    flushed(&lsm, large);
+    let ingest = |numbers: std::ops::Range<usize>| {
+        let files = numbers.map(|number| {
+            let path = PathBuf::from(format!("/loaded{number}.sst"));
+            let mut writer = SstWriter::create(&env, &path, lsm.options()).expect("create");
+            let key = format!("a{number:03}");
+            writer.add(key.as_bytes(), b"loaded").expect("add");
+            writer.finish().expect("finish");
+            path
+        });
+        let ingest = Ingest {
+            files: files.collect(),
+            ..Ingest::default()
+        };
+        lsm.ingest(&ingest).expect("ingest");
+    };
+    ingest(0..40);
+    assert_eq!(lsm.statistics().levels[0].files, 41);
+    assert_eq!(lsm.pressure().fraction, 0.0);
+    (40..54).for_each(|number| ingest(number..number + 1));
+    assert_eq!(lsm.pressure().fraction, 1.0);
+}
+
 /// An ingest takes a sequence above those of a memtable that it does not touch, and so does not flush.
 #[test]
 fn no_order_of_writes_ingests_flushes_and_merges_brings_an_old_value_back() {
