@@ -393,6 +393,7 @@ impl<S: StateMachine> SharedState<S> {
             let entry = directory.group(group);
             entry.is_some_and(|it| it.view().state.is_some())
         };
+        let backlog = Arc::clone(&self.throttle);
         SnapshotReceiver::new(
             StoreId(self.identity.member_id),
             files.clone(),
@@ -403,6 +404,7 @@ impl<S: StateMachine> SharedState<S> {
                 None => throttle.accepts_snapshots(),
                 Some(it) => has_data(it.group) && throttle.disk().takes_replacement(it.bytes),
             },
+            move || backlog.compaction_is_behind(),
             move |snapshot| shards.post(Event::SnapshotReceived(Box::new(snapshot))),
         )
     }

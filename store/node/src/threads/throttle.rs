@@ -21,6 +21,7 @@ pub(crate) struct Throttle {
     /// Whether the engine's pressure is at its limit. Background tasks and placement meet only this stop.
     engine_is_full: AtomicBool,
     memtables_are_full: AtomicBool,
+    compaction_is_behind: AtomicBool,
     has_waiting_portions: AtomicBool,
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
@@ -39,6 +40,7 @@ impl Throttle {
             log_queue_bytes_max,
             engine_is_full: AtomicBool::new(false),
             memtables_are_full: AtomicBool::new(false),
+            compaction_is_behind: AtomicBool::new(false),
             has_waiting_portions: AtomicBool::new(false),
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
@@ -78,6 +80,11 @@ impl Throttle {
         !self.log_is_stuck.load(Ordering::Relaxed)
     }
 
+    /// Returns whether writes are slowed down until compactions catch up, which they have room to do.
+    pub(crate) fn compaction_is_behind(&self) -> bool {
+        self.compaction_is_behind.load(Ordering::Relaxed) && !self.disk_is_low()
+    }
+
     pub(crate) fn log_queue_grew(&self, bytes: usize) {
         self.log_queue_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -97,6 +104,9 @@ impl Throttle {
             .store(portions >= WAITING_PORTIONS_MAX, Ordering::Relaxed);
         let are_full = fraction >= 1.0 && cause == PressureCause::Memtables;
         self.memtables_are_full.store(are_full, Ordering::Relaxed);
+        let is_behind = matches!(cause, PressureCause::LevelZero | PressureCause::Debt);
+        self.compaction_is_behind
+            .store(is_behind, Ordering::Relaxed);
         let is_full = fraction >= 1.0 && !self.disk_is_low();
         self.engine_is_full.store(is_full, Ordering::Relaxed);
     }

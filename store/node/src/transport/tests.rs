@@ -119,6 +119,8 @@ struct End {
     heard: Arc<Heard>,
     /// Whether there is room for snapshots.
     has_space: Arc<AtomicBool>,
+    /// The number of further checks that find compaction behind.
+    checks_behind: Arc<Mutex<u32>>,
     tasks: Tasks,
     stop: Stop,
     pool: Pool,
@@ -172,12 +174,19 @@ impl End {
         let pool = Pool::start(&threads, 1, Changes::default()).expect("a thread");
         let has_space = Arc::new(AtomicBool::new(true));
         let room = Arc::clone(&has_space);
+        let checks_behind = Arc::new(Mutex::new(0_u32));
+        let checks = Arc::clone(&checks_behind);
+        let is_behind = move || {
+            let mut left = checks.lock();
+            left.checked_sub(1).inspect(|it| *left = *it).is_some()
+        };
         let receiver = SnapshotReceiver::new(
             StoreId(store),
             files,
             pool.clone(),
             |_| Vec::new(),
             move |_| room.load(Ordering::Relaxed),
+            is_behind,
             |_| {},
         );
         let service = PeerService::new(&transport, receiver);
@@ -202,6 +211,7 @@ impl End {
             transport,
             heard,
             has_space,
+            checks_behind,
             tasks,
             stop,
             pool,

@@ -1,12 +1,14 @@
 //! The receiving side of a snapshot.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tinykv_proto::peer::snapshot_request::Kind;
 use tinykv_proto::peer::{Frame, SnapshotRequest};
 use tinykv_raft::{GroupId, MessageBody};
 use tinykv_replica::{KeyRange, PeerBody, ReceivedSnapshot, Region, SnapshotHandle, StoreId};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 
 use super::chunk::Totals;
@@ -20,6 +22,11 @@ use crate::transport::service::{check, check_endpoints};
 
 /// Maximum number of snapshots received concurrently. Further ones are rejected and resent later.
 const CONCURRENT_RECEIVES_MAX: usize = 4;
+/// Maximum time for which a snapshot waits for compactions. Under constant writes they may never catch up,
+/// and a repair must still proceed.
+const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Interval between two checks of whether compactions have caught up.
+const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Receives snapshots. Cheap to clone.
 #[derive(Clone)]
@@ -41,19 +48,21 @@ struct Inner {
     slots: Semaphore,
     ranges: fn(&Region) -> Vec<KeyRange>,
     has_space: Box<dyn Fn(Option<Received>) -> bool + Send + Sync>,
+    compaction_is_behind: Box<dyn Fn() -> bool + Send + Sync>,
     done: Box<dyn Fn(ReceivedSnapshot) + Send + Sync>,
 }
 
 impl SnapshotReceiver {
     /// Creates a receiver. `ranges` returns the engine ranges that a region may hold, and
-    /// `has_space` whether there is currently space for any snapshot, or for more of a given one. `done` is
-    /// called for each complete snapshot.
+    /// `has_space` whether there is currently space for any snapshot, or for more of a given one. A new
+    /// snapshot waits while `compaction_is_behind`. `done` is called for each complete snapshot.
     pub(crate) fn new(
         store: StoreId,
         files: SnapshotFiles,
         pool: Pool,
         ranges: fn(&Region) -> Vec<KeyRange>,
         has_space: impl Fn(Option<Received>) -> bool + Send + Sync + 'static,
+        compaction_is_behind: impl Fn() -> bool + Send + Sync + 'static,
         done: impl Fn(ReceivedSnapshot) + Send + Sync + 'static,
     ) -> SnapshotReceiver {
         SnapshotReceiver {
@@ -64,6 +73,7 @@ impl SnapshotReceiver {
                 slots: Semaphore::new(CONCURRENT_RECEIVES_MAX),
                 ranges,
                 has_space: Box::new(has_space),
+                compaction_is_behind: Box::new(compaction_is_behind),
                 done: Box::new(done),
             }),
         }
@@ -82,6 +92,7 @@ impl SnapshotReceiver {
             .slots
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("too many snapshots at once"))?;
+        self.wait_for_compaction().await;
         let header = self.read_header(shared, guest, &mut stream).await?;
         let group = header.message.group;
         self.check_space(Some(Received { group, bytes: 0 }))?;
@@ -123,6 +134,15 @@ impl SnapshotReceiver {
                 );
                 Err(status)
             }
+        }
+    }
+
+    /// Lets compactions catch up. Snapshots can arrive faster than their tables are compacted, and the
+    /// backlog would then stop the writes of all regions.
+    async fn wait_for_compaction(&self) {
+        let deadline = Instant::now() + COMPACTION_WAIT_MAX;
+        while (self.inner.compaction_is_behind)() && Instant::now() < deadline {
+            tokio::time::sleep(COMPACTION_POLL_INTERVAL).await;
         }
     }
 

@@ -289,3 +289,13 @@ async fn a_snapshot_is_refused_at_once_while_the_disk_has_no_room() {
     assert_eq!(answer, Err(Code::InvalidArgument), "its header was awaited");
     one.end.end().await;
 }
+
+#[tokio::test]
+async fn a_snapshot_is_not_read_until_compaction_has_caught_up() {
+    let one = Listener::start().await;
+    *one.end.checks_behind.lock() = 3;
+    let answer = one.send_snapshot(vec![SnapshotKind::Hello(hello())]).await;
+    assert_eq!(answer, Err(Code::InvalidArgument), "its header was awaited");
+    assert_eq!(*one.end.checks_behind.lock(), 0);
+    one.end.end().await;
+}
