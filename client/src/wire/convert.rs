@@ -97,9 +97,9 @@ pub fn failure(error: errorpb::Error) -> Failure {
         };
     }
     if let Some(full) = error.disk_full {
-        let stores = full.store_id;
+        // The reason names the store.
         return Failure::DiskFull {
-            reason: format!("{} on stores {stores:?}", full.reason),
+            reason: full.reason,
         };
     }
     if let Some(too_large) = error.raft_entry_too_large {
