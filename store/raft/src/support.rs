@@ -31,6 +31,7 @@ use std::time::Duration;
 use tinykv_mutants::{Mutant, planted};
 
 use crate::message::TransferToken;
+use crate::progress::Progress;
 use crate::raft::{Raft, RoleState};
 use crate::types::{EntryId, PeerId, Term};
 
@@ -78,7 +79,10 @@ impl Raft {
 
     /// Returns whether the stores' heartbeats currently detect every failure that this peer has to
     /// handle quickly. The driver may then tick it far less often.
-    pub fn may_tick_slowly(&self) -> bool {
+    ///
+    /// A leader with a bound quorum does not wait for a silent peer that `is_absent`. The driver must
+    /// then notice the return of that peer's store.
+    pub fn may_tick_slowly(&self, is_absent: impl Fn(PeerId) -> bool) -> bool {
         match &self.role_state {
             RoleState::Follower => {
                 self.is_bound_to_leader()
@@ -90,12 +94,15 @@ impl Raft {
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => false,
             RoleState::Leader(lead) => {
                 let last = self.log.last().index;
-                let mut peers = lead.progress.values();
+                let needs_no_ticks = |(id, peer): (&PeerId, &Progress)| {
+                    (peer.matched == last && peer.is_settled())
+                        || (!peer.active && is_absent(*id) && self.supporters().is_some())
+                };
                 self.uses_support
                     && self.log.applied() == last
                     && lead.transfer.is_none()
                     && lead.pending_reads() == 0
-                    && peers.all(|peer| peer.matched == last && peer.is_settled())
+                    && lead.progress.iter().all(needs_no_ticks)
                     && !self.configuration.is_joint()
                     && self.wants_leadership()
             }

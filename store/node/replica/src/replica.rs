@@ -24,7 +24,7 @@ mod transfer;
 mod voter_check;
 mod write_times;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -118,6 +118,8 @@ pub struct Replica<S: StateMachine> {
     non_members: BTreeMap<PeerId, Peer>,
     /// On a leader, the time of the last message from each peer.
     last_heard: BTreeMap<PeerId, Duration>,
+    /// On a leader, the peers that have been silent for a while, and whose stores are too.
+    absent: BTreeSet<PeerId>,
     idle: IdleState,
     pub(crate) timer: Timer,
     /// On a leader, whether the shard will list its commit index in the next heartbeats.

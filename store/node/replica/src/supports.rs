@@ -37,6 +37,11 @@ impl SupportEpochs {
         self.given.get(&store).copied()
     }
 
+    /// Returns whether `store` supports this store.
+    pub(crate) fn is_received_from(&self, store: StoreId) -> bool {
+        self.received.contains_key(&store)
+    }
+
     /// Returns the epoch that applies to a message from `store`.
     pub(crate) fn epoch_for(&self, store: StoreId, message: &Message) -> Option<SupportEpoch> {
         match message.body {

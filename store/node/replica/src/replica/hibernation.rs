@@ -92,7 +92,9 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether this leader is about to propose hibernation. It then sends heartbeats at the
     /// full rate, which announce its commit index and reveal reads under its lease.
     pub(super) fn nears_hibernation(&self, limit: Option<u32>) -> bool {
-        self.is_leader() && limit.is_some_and(|limit| self.idle.idle_ticks >= slow_ticks_max(limit))
+        self.is_leader()
+            && self.absent.is_empty()
+            && limit.is_some_and(|limit| self.idle.idle_ticks >= slow_ticks_max(limit))
     }
 
     /// Counts idle ticks. A leader that has been idle long enough proposes hibernation to the other
@@ -295,7 +297,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Resets the idle and last-heard times of a peer that woke in this run, so that its
-    /// hibernation does not count as silence of the other peers. Neither does a slow pace.
+    /// hibernation does not count as silence of the other peers. Neither does a slow pace, except
+    /// for absent peers.
     pub(super) fn reset_timers_if_woken(&mut self, run: &Run<'_, S::Reply>) {
         let sleeps = self.raft.is_hibernating();
         let has_woken = std::mem::replace(&mut self.idle.was_hibernating, sleeps) && !sleeps;
@@ -303,8 +306,10 @@ impl<S: StateMachine> Replica<S> {
             self.idle.idle_ticks = 0;
         }
         if has_woken || self.timer.tick_rate == TickRate::Slow {
-            for heard in self.last_heard.values_mut() {
-                *heard = run.now;
+            for (peer, heard) in &mut self.last_heard {
+                if !self.absent.contains(peer) {
+                    *heard = run.now;
+                }
             }
         }
     }

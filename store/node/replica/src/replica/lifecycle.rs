@@ -1,6 +1,6 @@
 //! Creation, recovery, damage and destruction of a peer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -240,6 +240,7 @@ impl<S: StateMachine> Replica<S> {
             dismissed_ticks: 0,
             non_members: BTreeMap::new(),
             last_heard: BTreeMap::new(),
+            absent: BTreeSet::new(),
             idle: IdleState::default(),
             timer: Timer::default(),
             is_commit_queued: false,

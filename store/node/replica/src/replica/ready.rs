@@ -204,6 +204,7 @@ impl<S: StateMachine> Replica<S> {
             self.log.led_from = self.log.truncated.index.max(self.log.leader_keeps_after);
             self.log.slowest = None;
             self.last_heard = others.map(|peer| (peer.id, run.now)).collect();
+            self.absent.clear();
         }
         if planted(Mutant::DoubtCalledRefusal) && change.role != Role::Leader {
             for proposed in self.requests.take_skipped(LogIndex(u64::MAX - 1)) {

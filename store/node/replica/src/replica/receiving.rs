@@ -205,6 +205,7 @@ impl<S: StateMachine> Replica<S> {
         self.tick_merge(run);
         self.maybe_repeat_dismissals(ticks, run);
         self.want_support(run);
+        self.find_absent_peers(run);
         self.maybe_confirm_listed_commit();
         let doubted = self.raft.doubts_leader();
         self.raft.tick(run.now);

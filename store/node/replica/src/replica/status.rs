@@ -101,7 +101,8 @@ impl<S: StateMachine> Replica<S> {
         let heard = self.last_heard.iter().filter(|_| raft.role == Role::Leader);
         let silent = heard
             .map(|(id, at)| {
-                if hibernating || self.timer.tick_rate == TickRate::Slow {
+                let is_slow = self.timer.tick_rate == TickRate::Slow;
+                if hibernating || (is_slow && !self.absent.contains(id)) {
                     (*id, Duration::ZERO)
                 } else {
                     (*id, now.saturating_sub(*at))

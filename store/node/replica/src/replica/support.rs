@@ -8,11 +8,14 @@ use tinykv_raft::{EntryId, SupportEpoch};
 use crate::effects::Supporters;
 use crate::event::HibernationMessage;
 use crate::machine::StateMachine;
-use crate::region::StoreId;
+use crate::region::{Peer, StoreId};
 use crate::run::Run;
 use crate::store_support::HOLD_MAX;
 
 use super::{LifecycleState, Replica};
+
+/// The silence after which a peer may count as absent, in the longest election timeouts.
+const ABSENT_AFTER_TIMEOUTS: u32 = 2;
 
 /// How often a replica needs a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +46,8 @@ impl<S: StateMachine> Replica<S> {
         if self.is_hibernating() {
             return TickRate::Hibernating;
         }
-        let is_settled = self.raft.may_tick_slowly() && self.is_quiescent();
+        let is_absent = |peer| self.absent.contains(&peer);
+        let is_settled = self.raft.may_tick_slowly(is_absent) && self.is_quiescent();
         if is_settled && !self.nears_hibernation(hibernate_after_ticks) {
             TickRate::Slow
         } else {
@@ -67,6 +71,25 @@ impl<S: StateMachine> Replica<S> {
             self.other_peers()
                 .for_each(|peer| run.supports.want(peer.store, run.config.slow_ticks()));
         }
+    }
+
+    /// Finds the peers that this leader need not call until their stores answer again. Otherwise all
+    /// groups of a failed store would run at the full rate for as long as it is away.
+    pub(super) fn find_absent_peers(&mut self, run: &Run<'_, S::Reply>) {
+        let silence = run.config.tick * run.config.election_ticks_max * ABSENT_AFTER_TIMEOUTS;
+        let is_absent = |peer: &Peer| {
+            let heard = self.last_heard.get(&peer.id);
+            heard.is_some_and(|heard| *heard + silence <= run.now)
+                && !run.supports.is_received_from(peer.store)
+        };
+        let followers = self.other_peers().filter(|_| self.is_leader());
+        self.absent = followers.filter(is_absent).map(|peer| peer.id).collect();
+    }
+
+    /// Ends the absence of this leader's peer on `store`. Returns whether it was absent.
+    pub(crate) fn on_support_received(&mut self, store: StoreId) -> bool {
+        let peer = self.region.peer_on(store);
+        peer.is_some_and(|peer| self.absent.remove(&peer.id))
     }
 
     /// Asks for a heartbeat if this peer doubts its leader, unless it `has_asked` already.

@@ -199,7 +199,11 @@ impl<S: StateMachine> Shard<S> {
     fn on_support(&mut self, store: StoreId, change: SupportChange, run: &mut Run<'_, S::Reply>) {
         run.supports.on_change(store, change);
         match change {
-            SupportChange::Given(_) | SupportChange::Received(_) => {}
+            SupportChange::Given(_) => {}
+            SupportChange::Received(_) => {
+                self.replicas
+                    .touch_where(|it| it.on_support_received(store));
+            }
             SupportChange::Withdrawn {
                 epoch,
                 hold_until,

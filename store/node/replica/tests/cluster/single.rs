@@ -320,6 +320,29 @@ fn a_replaced_leader_calls_its_successor_before_it_disowns_it() {
     assert_eq!(Vec::from_iter(farewells), ["call", "disown"]);
 }
 
+#[test]
+fn a_leader_rarely_calls_an_absent_peer_until_its_store_answers() {
+    let mut pair = Pair::new();
+    let calls_in = |pair: &mut Pair, ticks: u32| {
+        pair.sent.clear();
+        for _ in 0..ticks {
+            pair.leader.now += Duration::from_millis(50);
+            pair.deliver(Event::Tick);
+        }
+        pair.sent.len()
+    };
+    assert!(calls_in(&mut pair, 20) >= 9, "the first second");
+    calls_in(&mut pair, 40);
+    let calls = calls_in(&mut pair, 1_200);
+    assert!((1..=12).contains(&calls), "{calls} calls in a minute");
+    let silent = pair.leader.shard.status(GROUP).expect("it lives").silent;
+    assert!(silent[0].1 > Duration::from_secs(60), "{silent:?}");
+
+    let support = SupportChange::Received(SupportEpoch(1));
+    pair.deliver(Event::Support(Pair::LEARNER.store, support));
+    assert!(calls_in(&mut pair, 20) >= 9, "after the return");
+}
+
 /// Returns the ticks after which a follower campaigns, if its store withdraws its support `delay` after
 /// the leader's last heartbeat. The leader's store has then been silent for nine ticks.
 fn ticks_until_campaign(delay: Duration) -> usize {
