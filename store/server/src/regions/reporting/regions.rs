@@ -184,8 +184,10 @@ impl Reporter {
         let after_order = self.context.intervals.order_time_max / 2;
         let ordered = self.last_order_at.get(&group);
         let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
-        let rhythm = match is_ordered || is_in_progress(&status) {
+        let rhythm = match is_ordered || is_in_progress(&status, self.context.intervals.down_after)
+        {
             true => ActivityLevel::InProgress,
+            false if !status.pending_peers.is_empty() => ActivityLevel::AwaitsDownPeers,
             false if self.context.flows.is_busy(group) => ActivityLevel::Busy,
             false => ActivityLevel::Idle,
         };
@@ -335,13 +337,18 @@ fn may_open(state: &RegionState, wanted_replicas: u32) -> bool {
     !state.open && voters.count() >= wanted_replicas as usize
 }
 
-fn is_in_progress(status: &GroupStatus) -> bool {
+/// Returns whether the region is changing, or a peer that is not down is catching up.
+fn is_in_progress(status: &GroupStatus, down_after: Duration) -> bool {
     let changing = status.state.as_ref().is_some_and(|state| {
         let peers = &state.region.peers;
         let is_frozen = state.merges.freeze().is_some();
         !state.open || is_frozen || peers.iter().any(|peer| peer.role != PeerRole::Voter)
     });
-    changing || !status.pending_peers.is_empty()
+    let is_down = |peer: &PeerId| {
+        let mut silences = status.silent.iter();
+        silences.any(|(id, silence)| id == peer && *silence >= down_after)
+    };
+    changing || !status.pending_peers.iter().all(is_down)
 }
 
 /// Builds a leader's heartbeat, or returns `None` if the leader is no longer a member of the

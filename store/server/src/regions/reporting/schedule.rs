@@ -10,11 +10,17 @@ use crate::context::intervals::Intervals;
 /// Interval between heartbeats of a busy region.
 const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 
+/// A region that only waits for peers that are down reports this many times less often than one with a
+/// change in progress. All regions of a failed store are in that state.
+const DOWN_PEER_INTERVAL_FACTOR: u32 = 10;
+
 /// A region's activity level, which determines when it is next reported unless it changes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ActivityLevel {
     /// A change is in progress.
     InProgress,
+    /// All peers that have to catch up are down.
+    AwaitsDownPeers,
     /// The region is busy.
     Busy,
     /// The region is neither changing nor busy.
@@ -61,6 +67,9 @@ impl ActivityLevel {
     ) -> Duration {
         match self {
             ActivityLevel::InProgress => now + intervals.region_in_progress,
+            ActivityLevel::AwaitsDownPeers => {
+                now + intervals.region_in_progress * DOWN_PEER_INTERVAL_FACTOR
+            }
             ActivityLevel::Busy => now + BUSY_INTERVAL,
             ActivityLevel::Idle => {
                 let first = now.as_secs() + 1;
@@ -103,6 +112,10 @@ mod tests {
         assert_eq!(
             next(ActivityLevel::InProgress),
             Duration::from_millis(1_534)
+        );
+        assert_eq!(
+            next(ActivityLevel::AwaitsDownPeers),
+            Duration::from_millis(4_234)
         );
         assert_eq!(next(ActivityLevel::Busy), Duration::from_millis(4_234));
         assert_eq!(next(ActivityLevel::Idle), Duration::from_secs(5));
