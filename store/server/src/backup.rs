@@ -1,7 +1,7 @@
 //! A leader's part in backups, which `tinykv-backup` coordinates.
 //!
 //! `source` takes a snapshot of one region, and `moment` takes one of all regions. `export` writes
-//! a snapshot's `pairs` to files. `restore` reads `batches` from a file, and either `compare`s them
+//! a snapshot's `pairs` to files. `restore` reads `batches` from one of the `open_files`, and either `compare`s them
 //! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
 //! ordinary writes. Redis's `collections` are compared and written by units.
 //! An exact restore removes all `others`.
@@ -15,6 +15,7 @@ mod export;
 pub(crate) mod grpc;
 mod ingest;
 mod moment;
+mod open_files;
 mod others;
 mod overwrite;
 mod pairs;
@@ -33,6 +34,7 @@ use crate::serve::{Calls, ServeError};
 use crate::units::UnitService;
 
 use moment::MomentSnapshots;
+use open_files::OpenFiles;
 
 /// Executes the calls of backups and restores.
 #[derive(Clone)]
@@ -41,6 +43,7 @@ pub struct BackupService {
     mvcc: MvccService,
     units: UnitService,
     moments: Arc<MomentSnapshots>,
+    files: Arc<OpenFiles>,
 }
 
 impl BackupService {
@@ -50,6 +53,7 @@ impl BackupService {
             mvcc,
             units,
             moments: Arc::default(),
+            files: Arc::default(),
         }
     }
 }
@@ -65,6 +69,7 @@ impl Service for BackupService {
             units: self.units.on_behalf_of(session.clone()),
             mvcc: self.mvcc.on_behalf_of(session),
             moments: Arc::clone(&self.moments),
+            files: Arc::clone(&self.files),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Backups under load, and the temporary cluster of `restore --at` (B17).
+//! Backups under load, restores into many regions, and the temporary cluster of `restore --at` (B17).
 
 use std::process::Command;
 
 use tinykv_cluster::load::Load;
-use tinykv_cluster::{Cluster, Tmpfs};
+use tinykv_cluster::{Cluster, Node, Tmpfs};
 
 use super::{PATIENCE, client, cluster, fill};
 
@@ -36,6 +36,31 @@ async fn a_backup_finishes_under_steady_writes() {
         "{backup}"
     );
     load.stop().await;
+}
+
+#[tokio::test]
+async fn a_restore_into_many_regions_reads_its_file_once() {
+    let cluster = cluster(1).await;
+    fill(&cluster, 1).await;
+    cluster.json("backup create b --wait");
+    let keys = Vec::from_iter((1..50).map(|it| format!("new/k{:03}", it * 10)));
+    cluster.json(&format!("region split {} --wait", keys.join(" ")));
+    let read_bytes = || {
+        let id = cluster.process_id(Node::Store(0)).expect("running");
+        let counts = std::fs::read_to_string(format!("/proc/{id}/io")).expect("counts");
+        let bytes = counts.lines().find_map(|it| it.strip_prefix("rchar: "));
+        bytes.and_then(|it| it.parse::<u64>().ok()).expect("rchar")
+    };
+
+    // The file has 2 MB in two blocks.
+    let before = read_bytes();
+    cluster.json("restore b --to new/ --dry-run");
+    let read = read_bytes() - before;
+    assert!(read < 20 << 20, "{read} bytes were read");
+
+    cluster.json("restore b --to new/");
+    let again = cluster.json("restore b --to new/ --dry-run");
+    assert_eq!(again["equal"], 500, "{again}");
 }
 
 #[tokio::test]

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_backup::file;
+use tinykv_backup::{contains, file};
 use tinykv_keys::Database;
+use tinykv_machine::space;
 use tinykv_proto::backup::{Cursor, Family, File, Pair, RestoreFileRequest};
+use tinykv_replica::RegionState;
 
 use super::pairs::is_internal;
 
@@ -22,7 +24,11 @@ pub(super) struct Batches {
     request: Arc<RestoreFileRequest>,
     /// The position of the first wanted pair.
     start: Cursor,
-    blocks: std::vec::IntoIter<Bytes>,
+    blocks: Vec<Bytes>,
+    /// The position of the next block, once the first wanted one has been found.
+    next_block: Option<usize>,
+    /// The region, soon after whose end a batch ends.
+    state: Arc<RegionState>,
     /// The unread pairs of the current block.
     left: VecDeque<Pair>,
     bytes_max: usize,
@@ -35,12 +41,15 @@ impl Batches {
         request: Arc<RestoreFileRequest>,
         start: Cursor,
         blocks: Vec<Bytes>,
+        state: Arc<RegionState>,
         memtable_bytes: u64,
     ) -> Batches {
         Batches {
             request,
             start,
-            blocks: blocks.into_iter(),
+            blocks,
+            next_block: None,
+            state,
             left: VecDeque::new(),
             bytes_max: BYTES_MAX.min(memtable_bytes as usize / 4),
         }
@@ -60,19 +69,39 @@ impl Batches {
                 }
                 batch.extend(self.left.pop_front());
             }
-            match self.blocks.next() {
-                Some(block) => {
-                    self.left =
-                        select_pairs(&self.request, &self.start, file::decode_pairs(&block)?).into()
-                }
-                None => return Some(batch),
+            let at = self.next_block.unwrap_or_else(|| self.find_first_block());
+            let bounds = space::bounds(&self.state.region);
+            let is_outside = |pair: &Pair| !contains(&bounds, family(&self.request), &pair.key);
+            if at == self.blocks.len() || batch.last().is_some_and(is_outside) {
+                return Some(batch);
             }
+            let pairs = file::decode_pairs(&self.blocks[at])?;
+            self.left = select_pairs(&self.request, &self.start, pairs).into();
+            self.next_block = Some(at + 1);
         }
+    }
+
+    /// Returns the position of the first block that may have a wanted pair.
+    fn find_first_block(&self) -> usize {
+        let request = &self.request;
+        let rest = self.start.key.strip_prefix(&request.new_prefix[..]);
+        let start = [&request.prefix, rest.unwrap_or_default()].concat();
+        if request.file.as_ref().is_none_or(|it| start <= it.first_key) {
+            return 0;
+        }
+        self.blocks.partition_point(|block| {
+            let last = file::decode_pairs(block).and_then(|mut pairs| pairs.pop());
+            last.is_some_and(|last| last.key < start)
+        })
     }
 }
 
+fn family(request: &RestoreFileRequest) -> Family {
+    request.file.as_ref().map(File::family).unwrap_or_default()
+}
+
 fn select_pairs(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pair>) -> Vec<Pair> {
-    let family = request.file.as_ref().map(File::family).unwrap_or_default();
+    let family = family(request);
     pairs.retain_mut(|pair| {
         let Some(rest) = pair.key.strip_prefix(&request.prefix[..]) else {
             return false;

@@ -104,20 +104,16 @@ impl BackupService {
             Family::Raw | Family::Collections => Space::Plain,
             Family::KeyspaceRaw => Space::Keyspace,
         };
-        let contents = place.read_file(&described).await?;
-        let (same, keys) = (described.clone(), place.keys().clone());
-        let blocks = self.on_pool(move || Ok(file::verified_blocks(&same, contents, &keys)?));
-        let Some(blocks) = blocks.await? else {
-            return Err(place.mark_damaged(&described).await.into());
-        };
-        let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
+        let blocks = self.open_file(&place, &described).await?;
         let memtable_bytes = self.shared.platform.lsm().options().memtable_bytes_max;
         let mut batches = Batches::new(
             Arc::clone(&request),
             progress.cursor.clone(),
-            blocks,
+            blocks.clone(),
+            Arc::clone(&state),
             memtable_bytes,
         );
+        let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
         loop {
             let batch;
             (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
@@ -125,7 +121,7 @@ impl BackupService {
             progress.cursor.key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
             let inside = batch.partition_point(|pair| contains(&bounds, family, &pair.key));
             if inside == 0 || progress.tally.bytes > 0 && self.shared.platform.now() > until {
-                return Ok(());
+                break;
             }
             let outside = batch.drain(inside..).next();
             check(family, to.space, &batch)?;
@@ -136,13 +132,17 @@ impl BackupService {
                 .restore_collections(&to, &request, &batch, until, progress)
                 .await?
             {
-                return Ok(());
+                break;
             }
             if let Some(outside) = outside {
                 progress.cursor.key = outside.key;
-                return Ok(());
+                break;
             }
         }
+        if !progress.cursor.key.is_empty() {
+            self.keep_file(&place, &described, blocks);
+        }
+        Ok(())
     }
 
     /// Processes chunks until the time `until`. Returns whether all are done.
