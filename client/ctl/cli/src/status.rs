@@ -247,6 +247,18 @@ pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failu
     Ok(Overview::of(&answer))
 }
 
+/// Fetches the overview with a few hundred regions, beginning with the one that contains `start`.
+pub(crate) async fn request_page(link: &Link, start: &Bytes) -> Result<OverviewResponse, Failure> {
+    const PAGE_REGIONS: u32 = 256;
+    let request = OverviewRequest {
+        with_regions: true,
+        start_key: start.clone(),
+        limit: PAGE_REGIONS,
+        ..OverviewRequest::default()
+    };
+    Ok(link.call_until_answered(request).await?)
+}
+
 pub(crate) async fn request_overview(
     link: &Link,
     with_regions: bool,

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::placement::{CallError, Link};
 use tinykv_console::failure::Failure;
@@ -25,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use super::operator;
 use super::simulate::{Change, forecast};
 use crate::region_ref::RegionRef;
-use crate::status::{Operator, Peer, Region, overview_with_regions};
+use crate::status::{Operator, Overview, Peer, Region, overview_with_regions, request_page};
 use crate::store_ref::StoreRef;
 
 /// Polling interval for an operator's state.
@@ -201,7 +202,7 @@ pub(super) async fn submit(
         return forecast(global, Change::Operator(request)).await;
     }
     let begun = start(global, &request).await?;
-    report(global, &request, begun, waiting).await
+    report(global, &request, begun, None, waiting).await
 }
 
 /// Starts an operator, once the region has no other.
@@ -237,11 +238,13 @@ pub(super) async fn wait_for_success(
     Ok(ended)
 }
 
-/// Prints that an operator has started or, with `--wait`, its result.
+/// Prints that an operator has started or, with `--wait`, its result. `start` is the first key of its
+/// region, if that is known.
 pub(super) async fn report(
     global: &Global,
     request: &AddOperatorRequest,
     begun: Operator,
+    start: Option<&Bytes>,
     waiting: WaitArgs,
 ) -> Result<(), Failure> {
     if !waiting.wait {
@@ -258,7 +261,7 @@ pub(super) async fn report(
         Some(Action::Merge(merge)) => (merge.target_region_id, 1),
         _ => (ended.region_id, 1),
     };
-    let regions = resulting_regions(&global.link(), id, parts).await?;
+    let regions = resulting_regions(&global.link(), id, start, parts).await?;
     let sentence = describe_result(&ended, &request.action, &regions);
     let done = OperatorResult {
         operator: &ended,
@@ -269,10 +272,18 @@ pub(super) async fn report(
 }
 
 /// Returns `count` regions from region `id` on, once their voters on running stores have caught up.
-async fn resulting_regions(link: &Link, id: u64, count: usize) -> Result<Vec<Region>, Failure> {
+async fn resulting_regions(
+    link: &Link,
+    id: u64,
+    start: Option<&Bytes>,
+    count: usize,
+) -> Result<Vec<Region>, Failure> {
     let until = Instant::now() + REPORT_WAIT_MAX;
     loop {
-        let overview = overview_with_regions(link).await?;
+        let overview = match start {
+            Some(start) => Overview::of(&request_page(link, start).await?),
+            None => overview_with_regions(link).await?,
+        };
         let regions = overview
             .region_list
             .into_iter()

@@ -186,7 +186,7 @@ impl Split {
                     operate::submit(global, request, self.waiting).await?;
                 } else {
                     match operate::start(global, &request).await {
-                        Ok(operator) => started.push((request, operator)),
+                        Ok(operator) => started.push((request, operator, &batch.bounds[0])),
                         Err(refusal @ Failure::Refused(_)) => {
                             refused = Some((batch.clone(), refusal));
                             break;
@@ -198,8 +198,15 @@ impl Split {
                     left.remove(key);
                 }
             }
-            for (request, operator) in started {
-                operate::report(global, &request, operator.clone(), self.waiting).await?;
+            for (request, operator, start) in started {
+                operate::report(
+                    global,
+                    &request,
+                    operator.clone(),
+                    Some(start),
+                    self.waiting,
+                )
+                .await?;
                 // The next round needs the new regions.
                 if !is_last && !self.waiting.wait {
                     operate::wait_for_success(global, operator).await?;
@@ -266,7 +273,12 @@ fn check_inside(keys: &BTreeSet<Bytes>, id: u64, regions: &[Region]) -> Result<(
 fn plan_round(keys: &BTreeSet<Bytes>, regions: &[[Bytes; 2]]) -> Vec<Batch> {
     let position = |key: &Bytes| regions.partition_point(|[start, _]| start <= key);
     let batch = |all: &[&Bytes]| {
-        let count = all.len().min(SPLIT_KEYS_MAX);
+        // Leave parts that later operators can each split at their maximum number of keys.
+        let mut parts = all.len() + 1;
+        while parts > SPLIT_KEYS_MAX + 1 {
+            parts = parts.div_ceil(SPLIT_KEYS_MAX + 1);
+        }
+        let count = parts - 1;
         let keys = (1..=count).map(|at| all[at * (all.len() + 1) / (count + 1) - 1].clone());
         let region = regions.get(position(all[0]).saturating_sub(1));
         Batch {
@@ -284,16 +296,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_split_at_once_inside_its_region_in_few_rounds() {
-        for (count, rounds_max) in [(1, 1), (64, 1), (65, 2), (4_000, 2), (KEYS_MAX, 3)] {
+    fn each_key_is_split_at_once_inside_its_region_by_few_operators() {
+        for (count, rounds_max) in [
+            (1, 1),
+            (64, 1),
+            (65, 2),
+            (4_000, 2),
+            (10_000, 3),
+            (KEYS_MAX, 3),
+        ] {
             let keys = (0..count).map(|it| Bytes::from(format!("k{it}")));
-            let (mut left, mut rounds) = (BTreeSet::from_iter(keys), 0);
+            let (mut left, mut rounds, mut operators) = (BTreeSet::from_iter(keys), 0, 0);
             let mut starts = BTreeSet::from([Bytes::new(), "k5-".into()]);
             while !left.is_empty() {
                 let ends = starts.iter().skip(1).cloned().chain([Bytes::new()]);
                 let regions = Vec::from_iter(starts.iter().cloned().zip(ends).map(Into::into));
                 for Batch { bounds, keys } in plan_round(&left, &regions) {
                     assert!(keys.len() <= SPLIT_KEYS_MAX && keys.is_sorted());
+                    operators += 1;
                     let inside = tinykv_keys::Bounds::new(&bounds[0], &bounds[1]);
                     for key in keys {
                         assert!(inside.contains(&key) && left.remove(&key), "{key:?}");
@@ -303,6 +323,11 @@ mod tests {
                 rounds += 1;
             }
             assert!(rounds <= rounds_max, "{count} keys took {rounds} rounds");
+            let operators_max = 4 + count / (SPLIT_KEYS_MAX - 4);
+            assert!(
+                operators <= operators_max,
+                "{count} keys took {operators} operators"
+            );
         }
     }
 }
