@@ -1,8 +1,8 @@
 //! `check`: verifies that all replicas of each region hold the same data.
 //!
 //! Regions are checked one at a time, in key order. The leader's store compares the replicas at one
-//! log index and reports each replica's checksum ([`verdict`]). Before each attempt, the command
-//! asks the placement driver for the region's current range and leader. The next check starts at
+//! log index and reports each replica's checksum ([`verdict`]). The command fetches ranges
+//! and leaders from the placement driver in pages, and again before each retry. The next check starts at
 //! the end key of the region just checked, so concurrent splits, merges and leader changes leave no
 //! gap. A region that cannot be checked is retried for a while, then reported as unchecked and
 //! skipped.
@@ -19,13 +19,12 @@ use tinykv_console::global::Global;
 use tinykv_proto::check::check_client::CheckClient;
 use tinykv_proto::check::{CheckRegionRequest, CheckRegionResponse, Refusal};
 use tinykv_proto::metapb;
-use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Status};
 
 use crate::region_ref::RegionRef;
-use crate::status::overview_with_regions;
+use crate::status::{overview_with_regions, request_page};
 use verdict::Verdict;
 
 /// Default timeout for one region. It is long because stores read the data slowly, to avoid
@@ -68,6 +67,13 @@ struct RegionLocation {
     leader: Option<String>,
 }
 
+/// Finds regions. Each answer of placement costs it a pass over all regions, so one serves many checks.
+struct Locator {
+    link: Link,
+    /// The unused regions of the last page, by their first keys.
+    ahead: BTreeMap<Bytes, RegionLocation>,
+}
+
 impl Check {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let mut found = Vec::new();
@@ -89,11 +95,14 @@ impl Check {
         global: &Global,
         found: &mut Vec<Verdict>,
     ) -> Result<(), Failure> {
-        let link = global.link();
+        let mut locator = Locator {
+            link: global.link(),
+            ahead: BTreeMap::new(),
+        };
         if !self.ids.is_empty() {
             let ids = RegionRef::ids(&self.ids, global).await?;
-            for (id, start) in start_keys(&link, &ids).await? {
-                found.push(check(global, &link, &start, Some(id)).await?.0);
+            for (id, start) in start_keys(&locator.link, &ids).await? {
+                found.push(check(global, &mut locator, &start, Some(id)).await?.0);
             }
             return Ok(());
         }
@@ -106,7 +115,7 @@ impl Check {
         }
         let mut start = from;
         loop {
-            let (verdict, end) = check(global, &link, &start, None).await?;
+            let (verdict, end) = check(global, &mut locator, &start, None).await?;
             found.push(verdict);
             if end.is_empty() || to.as_ref().is_some_and(|to| *to <= end) {
                 return Ok(());
@@ -132,13 +141,13 @@ async fn start_keys(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failu
 /// region's end key. If that region is not `wanted`, reports `wanted` as merged.
 async fn check(
     global: &Global,
-    link: &Link,
+    locator: &mut Locator,
     start: &Bytes,
     wanted: Option<u64>,
 ) -> Result<(Verdict, Bytes), Failure> {
     let until = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let RegionLocation { region, leader } = locate(link, start).await?;
+        let RegionLocation { region, leader } = locator.locate(start).await?;
         if let Some(id) = wanted
             && id != region.id
         {
@@ -147,7 +156,9 @@ async fn check(
         }
         let answer = match leader {
             None => Err(Status::unavailable("it has no leader")),
-            Some(address) => request_check(global, link.cluster_id(), &address, region.id).await,
+            Some(address) => {
+                request_check(global, locator.link.cluster_id(), &address, region.id).await
+            }
         };
         let problem = match answer {
             Ok(answer) if answer.refusal() == Refusal::None => {
@@ -175,27 +186,31 @@ fn is_refusal(status: &Status) -> bool {
     )
 }
 
-async fn locate(link: &Link, start: &Bytes) -> Result<RegionLocation, Failure> {
-    let request = OverviewRequest {
-        with_regions: true,
-        start_key: start.clone(),
-        limit: 1,
-        ..OverviewRequest::default()
-    };
-    let answer = link.call_until_answered(request).await?;
-    let OverviewResponse {
-        stores, regions, ..
-    } = answer;
-    let stores = stores.into_iter().filter_map(|known| known.store);
-    let addresses: BTreeMap<u64, String> = stores.map(|store| (store.id, store.address)).collect();
-    let first = regions.into_iter().next();
-    let first = first.and_then(|known| Some((known.region?, known.leader)));
-    let (region, leader) = first.ok_or_else(|| {
-        let sentence = "the placement driver does not know all regions yet; try again";
-        Failure::Refused(sentence.to_owned())
-    })?;
-    let leader = leader.and_then(|leader| addresses.get(&leader.store_id).cloned());
-    Ok(RegionLocation { region, leader })
+impl Locator {
+    /// Returns the region that contains `start`. A second call with the same key asks placement again.
+    async fn locate(&mut self, start: &Bytes) -> Result<RegionLocation, Failure> {
+        if let Some(location) = self.ahead.remove(start) {
+            return Ok(location);
+        }
+        let page = request_page(&self.link, start).await?;
+        let stores = page.stores.into_iter().filter_map(|known| known.store);
+        let addresses: BTreeMap<u64, String> = stores.map(|it| (it.id, it.address)).collect();
+        let mut locations = page.regions.into_iter().filter_map(|known| {
+            let leader = known.leader.and_then(|it| addresses.get(&it.store_id));
+            Some(RegionLocation {
+                region: known.region?,
+                leader: leader.cloned(),
+            })
+        });
+        let first = locations.next();
+        self.ahead = locations
+            .map(|it| (it.region.start_key.clone(), it))
+            .collect();
+        first.ok_or_else(|| {
+            let sentence = "the placement driver does not know all regions yet; try again";
+            Failure::Refused(sentence.to_owned())
+        })
+    }
 }
 
 async fn request_check(
