@@ -54,8 +54,8 @@ struct Inner {
 
 impl SnapshotReceiver {
     /// Creates a receiver. `ranges` returns the engine ranges that a region may hold, and
-    /// `has_space` whether there is currently space for any snapshot, or for more of a given one. A new
-    /// snapshot waits while `compaction_is_behind`. `done` is called for each complete snapshot.
+    /// `has_space` whether there is currently space for any snapshot, or for more of a given one. A snapshot
+    /// waits at its end while `compaction_is_behind`. `done` is called for each complete snapshot.
     pub(crate) fn new(
         store: StoreId,
         files: SnapshotFiles,
@@ -92,7 +92,6 @@ impl SnapshotReceiver {
             .slots
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("too many snapshots at once"))?;
-        self.wait_for_compaction().await;
         let header = self.read_header(shared, guest, &mut stream).await?;
         let group = header.message.group;
         self.check_space(Some(Received { group, bytes: 0 }))?;
@@ -138,7 +137,8 @@ impl SnapshotReceiver {
     }
 
     /// Lets compactions catch up. Snapshots can arrive faster than their tables are compacted, and the
-    /// backlog would then stop the writes of all regions.
+    /// backlog would then stop the writes of all regions. An earlier check would miss the snapshots that are
+    /// installed during this one's transfer.
     async fn wait_for_compaction(&self) {
         let deadline = Instant::now() + COMPACTION_WAIT_MAX;
         while (self.inner.compaction_is_behind)() && Instant::now() < deadline {
@@ -206,6 +206,7 @@ impl SnapshotReceiver {
                 }
                 Some(Kind::End(frame)) => {
                     check(guest, &frame).map_err(|refused| shared.refuse(refused))?;
+                    self.wait_for_compaction().await;
                     let expected = Totals::decode(&frame.payload)
                         .ok_or_else(|| Status::invalid_argument("a malformed end"))?;
                     let finished = self.run_blocking(move || writer.finish(expected)).await?;

@@ -10,6 +10,7 @@ use tinykv_raft::{
     Append, Entry, EntryId, HeartbeatRound, Message, MessageBody, Payload, Snapshot,
     SnapshotMetadata, Term,
 };
+use tinykv_replica::RegionState;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -291,11 +292,21 @@ async fn a_snapshot_is_refused_at_once_while_the_disk_has_no_room() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_not_read_until_compaction_has_caught_up() {
+async fn a_snapshot_does_not_end_until_compaction_has_caught_up() {
     let one = Listener::start().await;
+    let mut state = RegionState::default();
+    state.region.id = GroupId(5);
+    let message = raft(MessageBody::Snapshot(Snapshot {
+        metadata: SnapshotMetadata::default(),
+    }));
+    let header = codec::encode_snapshot_header(&codec::SnapshotHeader { message, state });
     *one.end.checks_behind.lock() = 3;
-    let answer = one.send_snapshot(vec![SnapshotKind::Hello(hello())]).await;
-    assert_eq!(answer, Err(Code::InvalidArgument), "its header was awaited");
+    let answer = one.send_snapshot(vec![
+        SnapshotKind::Hello(hello()),
+        SnapshotKind::Header(frame_payload(header)),
+        SnapshotKind::End(frame_payload(Bytes::new())),
+    ]);
+    assert_eq!(answer.await, Err(Code::InvalidArgument), "its end was read");
     assert_eq!(*one.end.checks_behind.lock(), 0);
     one.end.end().await;
 }
