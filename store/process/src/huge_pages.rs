@@ -14,8 +14,9 @@ const RESIDENT_MIN: u64 = 16 << 20;
 /// Whether this module has turned huge pages off. If the parent process did, they stay off.
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 
-/// Turns huge pages off. Call this before the process starts its threads.
-pub(crate) fn suspend() {
+/// Turns huge pages off. Call this before the process starts its threads. Child processes inherit the
+/// setting.
+pub fn suspend() {
     if control(libc::PR_GET_THP_DISABLE, 0) == 0 {
         control(libc::PR_SET_THP_DISABLE, 1);
         IS_SUSPENDED.store(true, Ordering::Relaxed);

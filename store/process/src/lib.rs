@@ -18,7 +18,7 @@ pub mod descriptors;
 pub mod ending;
 pub mod failure;
 pub mod grpc_timeout;
-mod huge_pages;
+pub mod huge_pages;
 pub mod identity;
 pub mod logging;
 pub mod memory;

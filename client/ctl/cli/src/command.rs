@@ -170,6 +170,14 @@ impl Cli {
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Failure> {
+        // These commands use many threads briefly, and each would get a huge page of its own.
+        if let Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Archive(_)
+        | Command::Standby(_) = self.command
+        {
+            tinykv_process::huge_pages::suspend();
+        }
         tinykv_backup::Keys::set_file(self.global.backup_key_file.as_deref());
         // These commands must work even if the profile's certificate has expired.
         let is_local = matches!(
