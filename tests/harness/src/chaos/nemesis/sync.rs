@@ -73,12 +73,13 @@ fn peers_on(fleet: &Fleet, whole: &OverviewResponse, node: Node) -> BTreeSet<u64
         .stores
         .iter()
         .filter_map(|status| status.store.as_ref());
-    let id = stores
+    // A wiped or drained store is still listed with the address that its successor has.
+    let ids: BTreeSet<u64> = stores
         .filter(|store| store.address == *address)
         .map(|store| store.id)
-        .next();
+        .collect();
     peers(whole)
-        .filter(|(_, store)| Some(*store) == id)
+        .filter(|(_, store)| ids.contains(store))
         .map(|(peer, _)| peer)
         .collect()
 }
