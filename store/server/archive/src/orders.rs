@@ -89,6 +89,11 @@ pub fn switch_over(record: &mut Record) -> Result<(), Error> {
     if record.target.is_none() || record.batch == 0 || !record.error.is_empty() {
         return refuse("a switch-over needs a working archive: see `archive status`");
     }
+    // No cluster could take over. A standby needs a base of this series, unless it is the former primary
+    // whose last cut the series continues.
+    if record.restorable_from == 0 && !record.origin.is_some_and(|it| it.is_continued) {
+        return refuse("a switch-over must wait for the archive's base: see `archive status`");
+    }
     record.set_role(Role::SwitchingOver);
     record.is_entered = false;
     Ok(())
@@ -248,4 +253,32 @@ fn require_primary(record: &Record) -> Result<(), Error> {
 
 fn refuse(sentence: &str) -> Result<(), Error> {
     Err(Error::Refused(sentence.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_proto::archive::Origin;
+
+    use super::*;
+
+    #[test]
+    fn a_switch_over_is_refused_until_a_standby_could_reach_its_last_cut() {
+        let is_accepted = |record: &Record| switch_over(&mut record.clone()).is_ok();
+        let mut record = Record {
+            target: Some(Target::default()),
+            batch: 1,
+            origin: Some(Origin {
+                is_continued: true,
+                ..Origin::default()
+            }),
+            ..Record::default()
+        };
+        assert!(is_accepted(&record), "the former primary needs no base");
+
+        begin_series(&mut record);
+        record.batch = 2;
+        assert!(!is_accepted(&record), "the gap has not ended");
+        record.restorable_from = 1;
+        assert!(is_accepted(&record));
+    }
 }
