@@ -13,7 +13,7 @@ use crate::chaos::ctl::{Ctl, repeat};
 use crate::chaos::fleet::STORES;
 use crate::chaos::load::Load;
 use crate::chaos::nemesis::Severity;
-use crate::health::wait_until_healthy;
+use crate::health::{overview, wait_until_healthy};
 use crate::{Node, scenario};
 
 /// The operator works through the list of tasks once in this time, and at least once in a run.
@@ -21,6 +21,9 @@ const CYCLE_TIME: Duration = Duration::from_secs(900);
 
 /// A standby whose data is older than this is not ready for a switch.
 const CUT_AGE_MS_MAX: u64 = 15_000;
+
+/// The command that a standby's error recommends after a gap.
+const RELOAD: &str = "standby reload";
 
 #[derive(Clone, Copy, Debug)]
 enum Task {
@@ -168,6 +171,7 @@ impl Run<'_> {
 
     /// Switches to the standby while clients write to both sites.
     async fn switch_under_load(&mut self) -> Result<(), String> {
+        self.await_space().await?;
         self.await_standby().await?;
         self.stop_residents(Writers::Running).await?;
 
@@ -192,9 +196,17 @@ impl Run<'_> {
             [self.sites.primary, self.sites.standby()].map(|it| self.sites.operator(it));
         let archive = format!("archive-{}", self.sites.archive + 1);
         async move {
-            change_role(&old, "archive switch-over --yes", "standby").await?;
+            repeat(|| change_role(&old, "archive switch-over --yes", "standby")).await?;
             let promote = format!("standby promote --archive {archive} --yes");
-            change_role(&new, &promote, "primary").await?;
+            repeat(|| async {
+                let promoted = change_role(&new, &promote, "primary").await;
+                // A gap may have begun since the standby was found ready.
+                if promoted.as_ref().is_err_and(|it| it.contains(RELOAD)) {
+                    new.run(&format!("{RELOAD} --yes")).await?;
+                }
+                promoted
+            })
+            .await?;
             let follow = format!("standby follow {archive} --wait");
             old.until_done(follow).await.map(drop)
         }
@@ -211,11 +223,7 @@ impl Run<'_> {
     pub(super) async fn await_standby(&mut self) -> Result<(), String> {
         let ctl = self.sites.operator(self.sites.standby());
         let (needs_reload, is_ready) = (
-            |it: &serde_json::Value| {
-                it["error"]
-                    .as_str()
-                    .is_some_and(|it| it.contains("standby reload"))
-            },
+            |it: &serde_json::Value| it["error"].as_str().is_some_and(|it| it.contains(RELOAD)),
             |it: &serde_json::Value| {
                 it["can_promote"] == true && it["cut_age_ms"].as_u64() < Some(CUT_AGE_MS_MAX)
             },
@@ -234,9 +242,23 @@ impl Run<'_> {
                 return Ok(());
             }
             self.log(&format!("reloading the standby: {}", status["error"]));
-            ctl.clone().until_done("standby reload --yes").await?;
+            ctl.clone().until_done(format!("{RELOAD} --yes")).await?;
             self.count("standby_reloads");
         }
+    }
+
+    /// Waits until no store of the primary is out of space. A gap during a switch-over would end it.
+    async fn await_space(&self) -> Result<(), String> {
+        let placements = self.sites.operator(self.sites.primary).placements;
+        repeat(|| async {
+            let whole = overview(&placements).await.ok_or("placement is silent")?;
+            let mut running = whole.stores.iter().filter(|it| it.state == "up");
+            match running.find(|it| it.is_out_of_space) {
+                Some(full) => Err(format!("{:?} is out of space", full.store)),
+                None => Ok(()),
+            }
+        })
+        .await
     }
 
     /// Waits until all processes of a site are ready.
@@ -249,14 +271,11 @@ impl Run<'_> {
     }
 }
 
-/// Runs a command until it succeeds, or until a site has `role` although the command has failed.
+/// Runs a command once. Its failure does not count if the site has `role` afterwards.
 async fn change_role(ctl: &Ctl, line: &str, role: &str) -> Result<(), String> {
-    repeat(|| async {
-        let Err(problem) = ctl.run(line).await else {
-            return Ok(());
-        };
-        let status = ctl.state("archive status").await?;
-        (status["role"] == role).then_some(()).ok_or(problem)
-    })
-    .await
+    let Err(problem) = ctl.run(line).await else {
+        return Ok(());
+    };
+    let status = ctl.state("archive status").await?;
+    (status["role"] == role).then_some(()).ok_or(problem)
 }
