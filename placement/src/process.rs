@@ -268,8 +268,10 @@ fn is_recipient(identity: Identity, state: SharedState) -> IsRecipient {
 /// Keeps the guard's access policy in sync with the one applied on this member.
 async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
     loop {
+        // A new member has no state until the leader's snapshot arrives.
+        let has_state = state.read().cluster_id().is_some();
         let policy = state.read().policy();
-        if policy.revision > 0 {
+        if policy.revision > 0 || has_state && guard.lacks_policy() {
             guard.adopt_policy(policy).await;
         }
         if tokio::time::timeout(POLICY_POLL_INTERVAL, stop.requested())

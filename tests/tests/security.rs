@@ -11,6 +11,7 @@ mod drills;
 mod feeds;
 mod grants;
 mod guide;
+mod new_member;
 mod plain_logins;
 mod rebuild;
 mod redis;

@@ -30,7 +30,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tinykv_access::{Policy, SecretHash};
 use tinykv_tls::{Credentials, Tls};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 
 use crate::failure::Failure;
 use crate::identity::MetadataFiles;
@@ -66,6 +66,8 @@ pub struct Guard {
     exposed: Option<SocketAddr>,
     /// The active policy. Its revision never decreases.
     policy: ArcSwap<Policy>,
+    /// Set once `policy` is the cluster's, and no longer the empty one of a new directory.
+    has_policy: SetOnce<()>,
     /// Signals each change of `policy`.
     policy_changes: watch::Sender<()>,
     saved: Option<SavedPolicy>,
@@ -103,6 +105,7 @@ impl Guard {
             tls,
             exposed: addresses.into_iter().find(|it| !it.ip().is_loopback()),
             policy: ArcSwap::from_pointee(policy),
+            has_policy: SetOnce::new_with(saved.revision().map(drop)),
             saved: Some(saved),
             ..Guard::default()
         }))
@@ -121,6 +124,18 @@ impl Guard {
     /// Returns the active policy, which includes the hashes of secrets.
     pub fn policy(&self) -> Arc<Policy> {
         self.policy.load_full()
+    }
+
+    /// Returns whether the process needs the cluster's policy, and has never had it.
+    pub fn lacks_policy(&self) -> bool {
+        self.has_tls() && !self.has_policy.initialized()
+    }
+
+    /// Waits while the process [lacks the policy](Guard::lacks_policy).
+    pub(crate) async fn await_policy(&self) {
+        if self.lacks_policy() {
+            self.has_policy.wait().await;
+        }
     }
 
     /// Returns a receiver that is notified after each later change of the policy.
@@ -164,6 +179,7 @@ impl Guard {
                 known
             })
         });
+        let _is_set_already = self.has_policy.set(());
         if policy.revision > former.revision {
             self.policy_changes.send_replace(());
         }

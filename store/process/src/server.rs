@@ -225,15 +225,23 @@ impl Server {
         stop: impl Future<Output = ()> + Send,
     ) {
         self.install(services, pages);
-        stop.await;
+        let warn = async {
+            self.guard.await_policy().await;
+            for warning in self.guard.warnings() {
+                tracing::warn!("this process {warning}");
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = warn => {}
+            () = stop => {}
+        }
         self.closing.cancel();
         self.task.join_all().await;
     }
 
     fn install(&mut self, services: Routes, pages: axum::Router) {
-        for warning in self.guard.warnings() {
-            tracing::warn!("this process {warning}");
-        }
         let router = services
             .add_service(ProtectionServer::from_arc(Arc::clone(&self.guard)))
             .into_axum_router()

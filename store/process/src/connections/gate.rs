@@ -28,10 +28,13 @@ use crate::grpc_timeout;
 use crate::memory::MemoryMonitor;
 use crate::probes::Health;
 use crate::security::rules::RequiredAccess;
-use crate::security::{Denial, Session};
+use crate::security::{Denial, POLICY_POLL_INTERVAL, Session};
 
 /// Maximum time that a request waits unread while memory is low.
 const UNREAD_TIME_MAX: Duration = Duration::from_millis(800);
+
+/// Maximum time that a request waits for the first policy of a process.
+const POLICY_WAIT_MAX: Duration = POLICY_POLL_INTERVAL.saturating_mul(2);
 
 /// Maximum number of gRPC health calls on an unauthenticated connection. Each call may stay open
 /// and hold buffers.
@@ -125,6 +128,13 @@ impl Gate {
                 &handlers.router
             }
         };
+        // The empty policy would refuse every password, and allow every certificate everything.
+        if origin.needs_missing_policy(path) {
+            let arrival = timeout(POLICY_WAIT_MAX, origin.session.guard().await_policy());
+            if Box::pin(arrival).await.is_err() {
+                return refuse(missing_policy_response(headers));
+            }
+        }
         let session = match origin.authorize(path, headers).await {
             Ok(Some(session)) => session,
             Ok(None) => return refuse(unknown_path(headers)),
@@ -165,6 +175,16 @@ impl Origin {
     pub(super) async fn admits(&self, path: &str) -> bool {
         matches!(self.authorize(path, &HeaderMap::new()).await, Ok(Some(_)))
             && self.slot.allows(path)
+    }
+
+    /// Returns whether a request depends on the users, which this process has not received yet.
+    fn needs_missing_policy(&self, path: &str) -> bool {
+        self.session.guard().lacks_policy()
+            && !self.session.is_process()
+            && matches!(
+                RequiredAccess::for_path(path),
+                Some(RequiredAccess::User | RequiredAccess::Administrator)
+            )
     }
 
     /// Authorises a request and returns its caller, or `None` if the path has no rule.
@@ -238,6 +258,15 @@ pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
             "not found: every process has /health and /metrics, and placement has /dashboard\n",
         )
             .into_response()
+    }
+}
+
+fn missing_policy_response(headers: &HeaderMap) -> Response {
+    let sentence = "this process has not received the cluster's users yet";
+    if is_grpc(headers) {
+        Status::unavailable(sentence).into_http()
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, format!("{sentence}\n")).into_response()
     }
 }
 
