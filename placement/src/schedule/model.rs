@@ -29,13 +29,13 @@ impl ClusterModel {
 
     /// Returns whether the rules must currently skip the region. A region is never skipped if it
     /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
-    /// led from a full store. Such a region may not accept writes until it is repaired.
+    /// led from a full or stalled store. Such a region may not accept writes until it is repaired.
     pub fn is_in_cooldown(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
         let Some(alone) = self.cooldowns.get(&region.region.id) else {
             return false;
         };
         let leader = region.leader.and_then(|it| self.stores.get(&it.store));
-        if leader.is_some_and(|store| store.stats.is_out_of_space) {
+        if leader.is_some_and(|store| store.stats.cannot_write()) {
             return false;
         }
         let is_whole = region.voters().count() >= self.voters_wanted(region) as usize;

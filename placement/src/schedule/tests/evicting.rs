@@ -130,6 +130,15 @@ fn leaders_move_from_a_full_store_to_stores_with_space() {
 }
 
 #[test]
+fn a_manual_command_keeps_no_leader_on_a_stalled_store() {
+    let mut world = World::new(3, 3);
+    world.region(1, &[1, 2, 3]);
+    world.view.start_cooldown(GroupId(1), NOW);
+    world.stats(1, |stats| stats.stalled_ms = Some(5_000));
+    assert_eq!(evictions(&world), ["1: leader 1 to 2 (evict-leaders)"]);
+}
+
+#[test]
 fn leaders_stay_where_no_store_has_space() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2]);
