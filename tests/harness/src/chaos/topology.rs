@@ -102,6 +102,7 @@ async fn change(
     let stores = whole
         .stores
         .iter()
+        .filter(|status| status.state != "tombstone")
         .filter_map(|status| status.store.as_ref());
     let free: Vec<u64> = stores
         .map(|store| store.id)
