@@ -71,6 +71,13 @@ impl Meter {
         }
     }
 
+    /// Returns the size of each file of the stores' trees, except those that vanish meanwhile.
+    pub(super) fn table_sizes(&self) -> impl Iterator<Item = u64> {
+        let dirs = self.store_dirs.iter().map(|it| it.join("engine/lsm"));
+        let entries = dirs.flat_map(|it| it.read_dir()).flatten().flatten();
+        entries.flat_map(|it| it.metadata()).map(|it| it.len())
+    }
+
     /// `cpu` has the last CPU time of every process that was seen, also if it has exited since.
     fn sample_processes(&self, cost: &mut Cost, cpu: &mut BTreeMap<u32, Duration>) -> Outcome {
         for list in &self.process_lists {
@@ -104,7 +111,7 @@ impl Meter {
 }
 
 /// Returns the size of the files below a directory. Those that vanish meanwhile have none.
-pub(super) fn dir_bytes(dir: &Path) -> u64 {
+fn dir_bytes(dir: &Path) -> u64 {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => dir_bytes(&entry.path()),

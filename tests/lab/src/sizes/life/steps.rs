@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::MEMORY_BYTES;
 use super::data::{DELETED_PREFIX, FILE_FORMAT, Load, PREFIXES, Records};
-use super::meter::{Cost, Meter, dir_bytes};
+use super::meter::{Cost, Meter};
 use crate::program::require;
 use crate::sizes::Outcome;
 use crate::sizes::stores::{processes, settle};
@@ -33,6 +33,10 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 
 /// A prefix has left the disk once this much of it is gone.
 const GONE_PERCENT: u64 = 75;
+
+/// The stores have merged an import's tables once those below this size hold at most this share of the data.
+const SMALL_TABLE_BYTES: u64 = 8 << 20;
+const SMALL_TABLES_PERCENT: u64 = 10;
 
 /// The names of the imported file and of the backups' directory, beside the logs.
 const FILE: &str = "records.tsv";
@@ -124,6 +128,9 @@ impl Life {
             let began = Instant::now();
             timeout(STEP_TIME_MAX, Box::pin(self.run(step))).await??;
             let time = began.elapsed();
+            if step == Step::Import {
+                timeout(STEP_TIME_MAX, self.await_merged_tables()).await?;
+            }
             if !step.is_quick() {
                 timeout(STEP_TIME_MAX, self.await_rest()).await??;
             }
@@ -206,14 +213,11 @@ impl Life {
 
     /// Deletes the prefix, and waits until the stores have returned its space.
     async fn delete_prefix(&mut self) -> Outcome {
-        let table_bytes = |meter: &Meter| -> u64 {
-            let dirs = meter.store_dirs.iter();
-            dirs.map(|it| dir_bytes(&it.join("engine/lsm"))).sum()
-        };
-        let goal = table_bytes(&self.meter) - self.bytes / PREFIXES * GONE_PERCENT / 100;
+        let table_bytes = || self.meter.table_sizes().sum::<u64>();
+        let goal = table_bytes() - self.bytes / PREFIXES * GONE_PERCENT / 100;
         self.ctl(&format!("del --yes --prefix {DELETED_PREFIX}"))
             .await?;
-        while table_bytes(&self.meter) > goal {
+        while table_bytes() > goal {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -233,6 +237,16 @@ impl Life {
             }
         }
         Err("the dashboard sent no state".into())
+    }
+
+    /// Waits until the stores have merged the small tables of the import. They begin after two minutes, so
+    /// this cost would otherwise count for whichever step runs then, and that depends on the size.
+    async fn await_merged_tables(&self) {
+        let goal = self.bytes * SMALL_TABLES_PERCENT / 100;
+        let is_small = |bytes: &u64| *bytes < SMALL_TABLE_BYTES;
+        while self.meter.table_sizes().filter(is_small).sum::<u64>() > goal {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until no region moves and the stores hardly write.
