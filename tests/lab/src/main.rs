@@ -25,6 +25,8 @@ mod watch;
 use std::process::ExitCode;
 
 use clap::Parser;
+// Needed only for its features; see Cargo.toml.
+use tinykv_ctl as _;
 
 /// The commit recorded in the ledger. This program may be older than the checkout in which it runs.
 const BUILT_FROM: Option<&str> = Some(tinykv_commit::COMMIT);

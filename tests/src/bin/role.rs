@@ -2,6 +2,10 @@
 
 use std::process::ExitCode;
 
+// Only tests use it, but a development dependency cannot be optional.
+#[cfg(feature = "cluster")]
+use tikv_client as _;
+
 fn main() -> ExitCode {
     tinykv_ctl::main(std::env::args_os().collect())
 }

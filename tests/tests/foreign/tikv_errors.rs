@@ -1,5 +1,7 @@
 //! Every call of `tikv-client` 0.4 yields a complete result, a visible error, or "undetermined".
 
+#![expect(clippy::result_large_err, reason = "the error is `tikv-client`'s")]
+
 use std::fmt::Debug;
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Tests TiKV's unmodified Rust client, `tikv-client` 0.4 from crates.io.
 
+#![expect(clippy::result_large_err, reason = "the error is `tikv-client`'s")]
+
 use std::time::Duration;
 
 use tikv_client::{BoundRange, Config, KvPair, RawClient};

@@ -1,6 +1,8 @@
 //! Tests transactions in every commit mode of TiKV's unmodified Rust client, `tikv-client` 0.4 from
 //! crates.io.
 
+#![expect(clippy::result_large_err, reason = "the error is `tikv-client`'s")]
+
 use std::time::Duration;
 
 use futures::future::try_join_all;

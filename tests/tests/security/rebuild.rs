@@ -37,7 +37,7 @@ async fn all_of_placement_is_rebuilt_from_the_stores_under_load() {
     let before = secured.outputs().await;
     let (load, transfers) = (Load::start(&raw, 1, 100, false, 0), Cell::new(0));
     let teller = async {
-        for round in 0.. {
+        for round in 0..=u64::MAX {
             let is_done = transfer(&bank, round).await.is_ok();
             transfers.set(transfers.get() + u64::from(is_done));
         }

@@ -1,5 +1,7 @@
 //! Tests TiKV's Rust client with TLS and authentication.
 
+#![expect(clippy::result_large_err, reason = "the error is `tikv-client`'s")]
+
 use tikv_client::{Config, RawClient, TransactionClient};
 
 use super::{PATIENCE, Secured};

@@ -186,8 +186,8 @@ pub(super) fn is_rdb(head: &[u8]) -> bool {
 fn is_aof(head: &[u8]) -> bool {
     let lines = head.split(|byte| *byte == b'\n');
     let mut lines = lines.skip_while(|line| line.starts_with(b"#TS:"));
-    [b'*', b'$'].into_iter().all(|kind| {
+    b"*$".iter().all(|kind| {
         matches!(lines.next(), Some([first, digits @ .., b'\r'])
-            if *first == kind && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
+            if first == kind && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
     })
 }

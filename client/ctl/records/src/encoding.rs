@@ -65,7 +65,7 @@ impl DetectedEncoding {
 /// a zero high byte. Binary keys and values do not match this pattern.
 fn is_utf16(head: &[u8], low: usize) -> bool {
     let (mut columns, mut ends) = (0, 0);
-    for unit in head.chunks_exact(2) {
+    for unit in head.as_chunks::<2>().0 {
         match (unit[low], unit[1 - low]) {
             (0, _) | (_, b'\n') => return false,
             (b'\t' | b',' | b';' | b'{' | b'[', 0) => columns += 1,

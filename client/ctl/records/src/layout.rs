@@ -284,7 +284,7 @@ impl<'a> Iterator for Rows<'a> {
 /// semicolon-separated.
 pub(super) fn is_tab_quoted(row: &[u8]) -> bool {
     let before = row.split(|byte| *byte == b'\t').next().unwrap_or_default();
-    [b',', b';'].into_iter().any(|separator| {
+    b",;".iter().any(|&separator| {
         let mut quoting = QuoteScanner::default();
         quoting.scan(before, separator) == Ok(true) && quoting.scan(row, separator) == Ok(false)
     })

@@ -55,9 +55,7 @@ impl PrefixRule {
 
     pub(crate) fn encode(&self) -> [u8; ENCODED_BYTES] {
         let mut out = [self.suffix_bytes; ENCODED_BYTES];
-        for (out, word) in out[1..].chunks_exact_mut(8).zip(self.first_bytes) {
-            out.copy_from_slice(&word.to_le_bytes());
-        }
+        out[1..].copy_from_slice(self.first_bytes.map(u64::to_le_bytes).as_flattened());
         out
     }
 
@@ -66,8 +64,8 @@ impl PrefixRule {
             .try_into()
             .map_err(|_| Malformed("a prefix rule has the wrong length"))?;
         let mut rule = PrefixRule::new(bytes[0], &[]);
-        for (word, bytes) in rule.first_bytes.iter_mut().zip(bytes[1..].chunks_exact(8)) {
-            *word = u64::from_le_bytes(bytes.try_into().expect("chunks are eight bytes long"));
+        for (word, bytes) in rule.first_bytes.iter_mut().zip(bytes[1..].as_chunks().0) {
+            *word = u64::from_le_bytes(*bytes);
         }
         Ok(rule)
     }

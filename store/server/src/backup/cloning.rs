@@ -137,8 +137,13 @@ fn ranges_outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
             .flat_map(|range| [range.start, range.end]),
     );
     borders.sort();
-    let gaps = borders.chunks_exact(2).filter(|gap| gap[0] < gap[1]);
-    gaps.map(|gap| (gap[0].clone(), gap[1].clone())).collect()
+    let gaps = borders
+        .as_chunks()
+        .0
+        .iter()
+        .filter(|[start, end]| start < end);
+    gaps.map(|[start, end]| (start.clone(), end.clone()))
+        .collect()
 }
 
 #[cfg(test)]

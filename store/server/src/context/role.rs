@@ -65,9 +65,11 @@ impl RoleFile {
     /// Returns the secret of the fence that has stopped this store, or nothing.
     pub(crate) fn raised_fence(&self) -> bytes::Bytes {
         let role = self.role.borrow();
-        Some(role.fence_secret.clone())
-            .filter(|_| role.is_fenced)
-            .unwrap_or_default()
+        if role.is_fenced {
+            role.fence_secret.clone()
+        } else {
+            bytes::Bytes::new()
+        }
     }
 
     /// Adopts placement's role. A fence stays in force until placement has dropped its secret.

@@ -294,11 +294,12 @@ impl Reply {
         let Reply::Array(items) = self else {
             return self.clone();
         };
-        let is_named = |pair: &&[Reply]| matches!(&pair[0], Reply::String(it) if it == name);
-        items
-            .chunks_exact(2)
+        let is_named = |[key, _]: &&[Reply; 2]| matches!(key, Reply::String(it) if it == name);
+        let (pairs, _) = items.as_chunks();
+        pairs
+            .iter()
             .find(is_named)
-            .map_or(Reply::Null, |pair| pair[1].clone())
+            .map_or(Reply::Null, |[_, value]| value.clone())
     }
 
     fn into_failure(self) -> Failure {

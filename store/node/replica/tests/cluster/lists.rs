@@ -31,10 +31,8 @@ fn decode_append(command: &Bytes) -> Option<(Bytes, u32)> {
 }
 
 pub(crate) fn decode_list(value: &[u8]) -> Vec<u32> {
-    value
-        .chunks_exact(4)
-        .map(|four| u32::from_be_bytes([four[0], four[1], four[2], four[3]]))
-        .collect()
+    let (numbers, _) = value.as_chunks();
+    numbers.iter().copied().map(u32::from_be_bytes).collect()
 }
 
 pub(crate) fn data_key(key: &[u8]) -> Bytes {

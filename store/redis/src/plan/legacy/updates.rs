@@ -51,11 +51,12 @@ pub(super) fn incrbyfloat(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 pub(super) fn msetnx(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    let pairs = arguments.words.chunks_exact(2);
-    if !pairs.remainder().is_empty() {
+    let (pairs, []) = arguments.words.as_chunks() else {
         return Err(arguments.wrong_arity());
-    }
-    let pairs = pairs.map(|pair| Ok((checked_key(&pair[0])?, pair[1].clone())));
+    };
+    let pairs = pairs
+        .iter()
+        .map(|[key, value]| Ok((checked_key(key)?, value.clone())));
     let pairs: Vec<(Bytes, Bytes)> = pairs.collect::<Result<_, Reply>>()?;
     let absent = pairs.iter().map(|(key, _)| Expected {
         key: key.clone(),

@@ -140,7 +140,7 @@ impl Row {
             _ if self.command == Command::Copy || is_forced_blindly => Some(false),
             Primary::SwitchedOver => Some(self.archive != Archive::Gap),
             Primary::Healthy | Primary::NoKeys | Primary::ClockAhead => {
-                Some(true).filter(|_| !self.is_away())
+                (!self.is_away()).then_some(true)
             }
             _ => Some(false),
         }
