@@ -1,7 +1,7 @@
 # All three programs in one image. Build it from the top of the repository:
 #   docker build -f deploy/Dockerfile -t tinykv .
 # Cargo and the C compiler of the image build everything: no protoc, no cmake.
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # What --version prints; the .git folder is not needed.
