@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+// Needed only for its feature; see Cargo.toml.
+use syn as _;
+
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=TINYKV_COMMIT");

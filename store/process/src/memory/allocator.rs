@@ -7,8 +7,8 @@ use std::ffi::c_long;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 use mimalloc::MiMalloc;
+use mimalloc::sys::{mi_option_page_reclaim_on_free, mi_option_purge_delay};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -29,14 +29,6 @@ thread_local! {
     /// destructor, so an access never allocates, and works while the thread exits.
     static PENDING: Cell<u64> = const { Cell::new(0) };
 }
-
-/// The option for how long freed memory is kept, in milliseconds: `mi_option_purge_delay` in
-/// `mimalloc.h`.
-const PURGE_DELAY: mi_option_t = 15;
-
-/// The option for whether a thread takes a page back when it frees a block in it:
-/// `mi_option_page_reclaim_on_free`.
-const RECLAIM_ON_FREE: mi_option_t = 35;
 
 /// The smallest budget with which threads take their pages back. That makes later frees faster, but no
 /// other thread can use or release such a page while its owner sleeps, which costs tens of MiB.
@@ -92,22 +84,19 @@ impl Collector for AllocationCollector {
 pub(super) fn tune_purge_delay(budget: u64) {
     let delay = (budget / BYTES_PER_MILLISECOND).min(1000);
     let delay = c_long::try_from(delay).expect("at most 1000");
-    // SAFETY: only sets an integer option, which is allowed at any time.
-    unsafe { mi_option_set(PURGE_DELAY, delay) };
+    mimalloc::option_set(mi_option_purge_delay, delay);
 }
 
 /// Leaves partly freed pages to all threads if `budget` is small.
 pub(super) fn tune_page_reclaim(budget: u64) {
     if budget < RECLAIM_BUDGET_MIN {
-        // SAFETY: only sets an integer option, which is allowed at any time.
-        unsafe { mi_option_set(RECLAIM_ON_FREE, -1) };
+        mimalloc::option_set(mi_option_page_reclaim_on_free, -1);
     }
 }
 
 /// Returns all freed memory to the system, and keeps doing so at once until [`tune_purge_delay`].
 pub(super) fn purge_eagerly() {
-    // SAFETY: releases only unused memory, which is allowed at any time.
-    unsafe { mi_collect(true) };
+    mimalloc::collect(true);
     tune_purge_delay(0);
 }
 
@@ -124,7 +113,6 @@ fn count_allocation(pending: &Cell<u64>) {
 mod tests {
     use std::hint::black_box;
 
-    use libmimalloc_sys::mi_option_get;
     use prometheus_client::encoding::text::encode;
     use prometheus_client::registry::Registry;
 
@@ -155,18 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn the_reclaim_constant_selects_the_right_mimalloc_option() {
-        // SAFETY: only reads an option.
-        let read = |option| unsafe { mi_option_get(option) };
-        // Many options have the default 0, so its neighbours identify it.
-        let options = [RECLAIM_ON_FREE - 1, RECLAIM_ON_FREE, RECLAIM_ON_FREE + 1];
-        assert_eq!(options.map(read), [10_000, 0, 2]);
-    }
-
-    #[test]
-    fn the_purge_delay_constant_selects_the_right_mimalloc_option() {
-        // SAFETY: only reads an option.
-        let delay = || unsafe { mi_option_get(PURGE_DELAY) };
+    fn a_small_budget_shortens_the_purge_delay() {
+        let delay = || mimalloc::option_get(mi_option_purge_delay);
         assert_eq!(delay(), 1000, "the default of mimalloc 3");
         tune_purge_delay(128 << 20);
         assert_eq!(delay(), 10);
