@@ -128,9 +128,9 @@ pub fn began_wall_ms(cut: &Cut) -> u64 {
 
 fn periods_without_cuts_ms(record: &Record) -> Vec<[u64; 2]> {
     let is_offered = |timestamp| (1..=timestamp).contains(&record.restorable_from);
-    let pairs = record.periods.windows(2);
-    let pairs = pairs.filter(|it| is_offered(it[0].last) && it[0].to_ms < it[1].from_ms);
-    pairs.map(|it| [it[0].to_ms, it[1].from_ms]).collect()
+    let pairs = record.periods.array_windows();
+    let pairs = pairs.filter(|[one, next]| is_offered(one.last) && one.to_ms < next.from_ms);
+    pairs.map(|[one, next]| [one.to_ms, next.from_ms]).collect()
 }
 
 /// Decodes the state's record.

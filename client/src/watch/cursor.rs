@@ -52,9 +52,10 @@ impl Cursor {
 /// Returns the range that the cursors cover, if all are valid and each starts where the previous one
 /// ends.
 pub(super) fn covered_range(cursors: &[Cursor]) -> Option<Bounds<'_>> {
-    let are_adjacent = |pair: &[Cursor]| !pair[0].end.is_empty() && pair[0].end == pair[1].start;
+    let are_adjacent = |[one, next]: &[Cursor; 2]| !one.end.is_empty() && one.end == next.start;
     let range = Bounds::new(&cursors.first()?.start, &cursors.last()?.end);
-    (cursors.iter().all(Cursor::is_valid) && cursors.windows(2).all(are_adjacent)).then_some(range)
+    (cursors.iter().all(Cursor::is_valid) && cursors.array_windows().all(are_adjacent))
+        .then_some(range)
 }
 
 impl CursorCollector {

@@ -165,9 +165,9 @@ impl RequestChecker<'_> {
                 });
             }
         }
-        for pair in keys.windows(2) {
-            let key = pair[1].clone();
-            match pair[0].cmp(&key) {
+        for [previous, key] in keys.array_windows() {
+            let key = key.clone();
+            match previous.cmp(&key) {
                 std::cmp::Ordering::Less => {}
                 std::cmp::Ordering::Equal => return Err(ManualRefusal::KeyTwice { key }),
                 std::cmp::Ordering::Greater => {

@@ -114,7 +114,9 @@ fn exactly_covering<'a, 'r>(
     let inside = &rest[..rest.partition_point(|it| end.is_empty() || *it.region.start < *end)];
     let is_exact = inside.first()?.region.start == start
         && inside.last()?.region.end == end
-        && (inside.windows(2)).all(|pair| pair[0].region.end == pair[1].region.start);
+        && inside
+            .array_windows()
+            .all(|[one, next]| one.region.end == next.region.start);
     is_exact.then_some(inside)
 }
 

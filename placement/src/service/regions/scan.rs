@@ -47,13 +47,11 @@ fn regions_in_ranges(
 fn range_error(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
     let ends_early =
         |range: &pdpb::KeyRange| !range.end_key.is_empty() && range.end_key < range.start_key;
-    let overlap = |pair: &[pdpb::KeyRange]| match pair {
-        [one, next] => one.end_key.is_empty() || next.start_key < one.end_key,
-        _ => false,
-    };
+    let overlap =
+        |[one, next]: &[pdpb::KeyRange; 2]| one.end_key.is_empty() || next.start_key < one.end_key;
     if ranges.iter().any(ends_early) {
         Some("a range ends before it starts")
-    } else if ranges.windows(2).any(overlap) {
+    } else if ranges.array_windows().any(overlap) {
         Some("the ranges overlap or are out of order")
     } else {
         None

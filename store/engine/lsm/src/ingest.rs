@@ -154,12 +154,12 @@ fn open_tables(
         tables.push(table);
     }
     tables.sort_by(|a, b| a.properties().smallest.cmp(&b.properties().smallest));
-    for pair in tables.windows(2) {
-        if range_of(&pair[0]).overlaps(&range_of(&pair[1])) {
+    for [one, next] in tables.array_windows() {
+        if range_of(one).overlaps(&range_of(next)) {
             let reason = format!(
                 "{} and {} overlap",
-                pair[0].path().display(),
-                pair[1].path().display()
+                one.path().display(),
+                next.path().display()
             );
             return Err(LsmError::invalid(reason));
         }

@@ -160,12 +160,12 @@ impl View<'_> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             panic!("group {group}: a record of no entries");
         };
-        for pair in entries.windows(2) {
+        for [one, next] in entries.array_windows() {
             assert!(
-                pair[1].id.index == pair[0].id.index.next() && pair[1].id.term >= pair[0].id.term,
+                next.id.index == one.id.index.next() && next.id.term >= one.id.term,
                 "group {group}: in a record, {} follows {}",
-                pair[1].id,
-                pair[0].id
+                next.id,
+                one.id
             );
         }
         let outline = self.summary(group, "entries");

@@ -104,8 +104,7 @@ impl Wal {
         let mut oldest = self.oldest;
         let mut copied = 0;
         let target = self.segments_target();
-        for (i, pair) in numbers.windows(2).enumerate() {
-            let [number, next] = [pair[0], pair[1]];
+        for (i, &[number, next]) in numbers.array_windows().enumerate() {
             let crowded = numbers.len() - i > target as usize || number <= damaged;
             let mut alive = LiveRecords::from_segment(&self.index.lock(), number, crowded);
             alive.has_any &= !planted(Mutant::RecycledBeforeCopied) || !alive.pins.is_empty();

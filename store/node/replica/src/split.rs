@@ -68,10 +68,8 @@ fn check_keys(region: &Region, keys: &[Bytes]) -> Result<(), SplitRefusal> {
             return Err(SplitRefusal::KeyOutside { key: key.clone() });
         }
     }
-    match keys.windows(2).find(|pair| pair[0] >= pair[1]) {
-        Some(pair) => Err(SplitRefusal::KeysNotAscending {
-            key: pair[1].clone(),
-        }),
+    match keys.array_windows().find(|[one, next]| one >= next) {
+        Some([_, key]) => Err(SplitRefusal::KeysNotAscending { key: key.clone() }),
         None => Ok(()),
     }
 }

@@ -91,11 +91,14 @@ impl TrackingOptions {
                 "a connection tracks at most {PREFIXES_MAX} prefixes, of {PREFIX_BYTES_MAX} bytes in all"
             )));
         }
-        match prefixes.windows(2).find(|it| it[1].starts_with(&it[0])) {
-            Some(pair) => Err(Reply::error(format!(
+        match prefixes
+            .array_windows()
+            .find(|[short, long]| long.starts_with(short))
+        {
+            Some([short, long]) => Err(Reply::error(format!(
                 "the prefixes '{}' and '{}' overlap",
-                excerpt(&pair[0]),
-                excerpt(&pair[1])
+                excerpt(short),
+                excerpt(long)
             ))),
             None => Ok(()),
         }

@@ -257,8 +257,13 @@ pub(crate) fn raw_keys(words: &[Bytes], database: Database) -> Vec<(Bytes, Acces
         } else {
             &[]
         };
-        let target = options.windows(2).rfind(|pair| keyword(&pair[0]) == "db");
-        add(target.map_or(Some(database), |pair| named(&pair[1])), at);
+        let target = options
+            .array_windows()
+            .rfind(|[name, _]| keyword(name) == "db");
+        add(
+            target.map_or(Some(database), |[_, number]| named(number)),
+            at,
+        );
     }
     if let ("move", [_, _, target]) = (spec.name, words) {
         add(named(target), 1);
