@@ -137,6 +137,8 @@ fn describe(key: &[u8], member: &Member) -> Result<String, TableError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tinykv_client::testing::{Playground, PlaygroundOptions};
 
     use super::*;
@@ -152,10 +154,7 @@ mod tests {
 
         run("add ann@example.com red")?;
         playground.kill_store(0)?;
-        assert!(matches!(
-            run("add ann@example.com blue"),
-            Err(TableError::Taken(_))
-        ));
+        assert_matches!(run("add ann@example.com blue"), Err(TableError::Taken(_)));
 
         playground.restart_store(0)?;
         run("rename ann@example.com anne@example.com")?;

@@ -174,6 +174,8 @@ impl fmt::Display for DisplayProcess<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::state::{Command, MemberRecord, StoreRecord};
 
@@ -270,7 +272,7 @@ mod tests {
         for (members, stores) in [(&[][..], &[1_001, 1_002][..]), (&[1], &[1_001])] {
             let mut changes = Vec::new();
             let reply = state.apply(raise(members, stores), &mut changes);
-            assert!(matches!(reply, crate::state::Reply::Refused(_)));
+            assert_matches!(reply, crate::state::Reply::Refused(_));
             assert_eq!((state.cluster_version(), changes), (1, Vec::new()));
         }
         state.apply(raise(&[1], &[1_001, 1_002]), &mut Vec::new());

@@ -1,6 +1,7 @@
 //! Checks the documentation against the repository: every id cited in a comment is explained, every
 //! file named in a page exists, and every link resolves.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -144,8 +145,9 @@ fn every_alert_has_a_severity_and_links_to_its_symptom() {
         let severity = labels
             .lines()
             .find_map(|it| it.trim().strip_prefix("severity: "));
-        assert!(
-            matches!(severity, Some("critical" | "warning")),
+        assert_matches!(
+            severity,
+            Some("critical" | "warning"),
             "no severity in {alert}"
         );
         let heading = annotations

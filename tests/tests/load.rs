@@ -1,5 +1,6 @@
 //! Tests calls that are slow, large or many. `lab overload` and `lab containers` measure them at full size.
 
+use std::assert_matches;
 use std::thread;
 
 use tinykv_cluster::operator::split;
@@ -47,8 +48,8 @@ fn scans_end_while_keys_keep_expiring() {
         "redis.call('SET', 'k' .. n, 'v', 'PX', 20000 - n)",
     );
     let count = ask(client, "DBSIZE");
-    assert!(matches!(count, Answer::Integer(..20_000)), "{count:?}");
-    assert!(matches!(ask(client, "KEYS k*"), Answer::Array(_)));
+    assert_matches!(count, Answer::Integer(..20_000));
+    assert_matches!(ask(client, "KEYS k*"), Answer::Array(_));
 }
 
 #[test]
@@ -159,10 +160,7 @@ fn a_script_past_a_limit_changes_nothing_and_names_the_setting() {
         ),
     ] {
         let reply = eval(client, "k", &format!("redis.call('SET', 'k', 1) {script}"));
-        assert!(
-            matches!(&reply, Answer::Error(text) if text.contains(setting)),
-            "{reply:?}"
-        );
+        assert_matches!(&reply, Answer::Error(text) if text.contains(setting));
         assert_eq!(ask(client, "DBSIZE"), Answer::Integer(0));
     }
 }
@@ -205,7 +203,7 @@ fn slow_readers_and_transactions_on_large_values_stay_near_the_budget() {
         }
     });
     let list = until_served(|| ask(client, "LRANGE list 0 -1"));
-    assert!(matches!(list, Answer::Array(items) if items.len() == 1_000));
+    assert_matches!(list, Answer::Array(items) if items.len() == 1_000);
     // The replies alone have 300 MB, and the values 240 MB.
     let growth = usage().resident_peak_bytes.saturating_sub(before);
     assert!(growth < 128 << 20, "{growth}");
@@ -223,7 +221,7 @@ fn reads_that_are_known_to_be_large_run_only_once() {
     );
     let read = |client: &mut Connection| {
         let list = ask(client, "LRANGE list 0 -1");
-        assert!(matches!(list, Answer::Array(items) if items.len() == 1_000));
+        assert_matches!(list, Answer::Array(items) if items.len() == 1_000);
     };
     read(client);
     // The slow log then has an entry for each run. There is memory for only one reply at a time.

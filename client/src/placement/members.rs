@@ -201,6 +201,8 @@ pub(super) fn listed_addresses(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn address(text: &str) -> Address {
@@ -256,11 +258,11 @@ mod tests {
         };
         let member = address("b:2");
         let error = members.update(&member, &told).expect_err("another cluster");
-        assert!(matches!(error, CallError::OtherCluster { theirs: 8, .. }));
+        assert_matches!(error, CallError::OtherCluster { theirs: 8, .. });
         assert_eq!(members.in_query_order().len(), 2);
         told.header = None;
         let error = members.update(&member, &told).expect_err("no leader");
-        assert!(matches!(error, CallError::NoLeader { .. }));
+        assert_matches!(error, CallError::NoLeader { .. });
         assert_eq!(members.in_query_order().len(), 3);
     }
 }

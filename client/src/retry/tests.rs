@@ -1,5 +1,6 @@
 //! Step-by-step scenarios of one call, followed by randomized ones.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -147,7 +148,7 @@ fn an_error_names_the_lasting_cause_and_not_the_last_attempt() {
         scene.now += ms(failed_after);
         scene.fails(&no_leader());
         scene.waits();
-        assert!(matches!(scene.step(), Step::Locate { .. }));
+        assert_matches!(scene.step(), Step::Locate { .. });
         let cause = "no answer in time".to_owned();
         scene.now = scene.call.deadline();
         scene.call.on_located(
@@ -494,14 +495,12 @@ fn a_store_busy_beyond_the_deadline_ends_the_call_now() {
     scene.sends();
     scene.fails(&busy(LIMIT));
     let error = scene.gives_up();
-    assert!(
-        matches!(
-            error,
-            Error::DefinitelyNot {
-                reason: Reason::Busy { .. },
-                ..
-            }
-        ),
+    assert_matches!(
+        error,
+        Error::DefinitelyNot {
+            reason: Reason::Busy { .. },
+            ..
+        },
         "{error}"
     );
 }
@@ -514,13 +513,13 @@ fn refusals_and_full_disks_end_the_call() {
         scene.fails(&Failure::DiskFull {
             reason: "store 1".to_owned(),
         });
-        assert!(matches!(
+        assert_matches!(
             scene.gives_up(),
             Error::DefinitelyNot {
                 reason: Reason::DiskFull { .. },
                 ..
             }
-        ));
+        );
         let mut scene = Scene::warm(access);
         scene.sends();
         scene.fails(&Failure::Refused {
@@ -629,13 +628,13 @@ fn no_attempt_starts_after_the_deadline() {
     let mut scene = Scene::warm(Access::Write);
     scene.now += LIMIT;
     let error = scene.gives_up();
-    assert!(matches!(
+    assert_matches!(
         error,
         Error::DefinitelyNot {
             reason: Reason::NoTime { .. },
             ..
         }
-    ));
+    );
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub(crate) fn check_response<A: Ask>(response: &mut A::Response) -> Result<(), F
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tinykv_proto::{errorpb, kvrpcpb};
 
     use super::*;
@@ -53,10 +55,7 @@ mod tests {
             ..errorpb::Error::default()
         };
         let failure = told(Some(doubt), "perhaps").expect("no success");
-        assert!(
-            matches!(failure, Failure::Undetermined { .. }),
-            "{failure:?}"
-        );
+        assert_matches!(failure, Failure::Undetermined { .. });
         assert!(!failure.proves_not_applied());
     }
 

@@ -1,5 +1,6 @@
 //! Calls to a store in the client's own process, which need no connection.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use tinykv_client::routing::{Point, Route, StoreId};
@@ -74,7 +75,7 @@ async fn handlers_are_called_directly_and_their_failures_are_classified() {
     assert_eq!(headers(&fake, &client).await, [false; 3]);
     fake.world().inject(1, [Fault::Undetermined]);
     let put = client.put("k", "4").await;
-    assert!(matches!(put, Err(Error::Undetermined { .. })), "{put:?}");
+    assert_matches!(put, Err(Error::Undetermined { .. }));
     fake.world().lead_from(2);
     let value = client.get("k").await.expect("the new leader is named");
     assert_eq!(value, Some(bytes("4")));

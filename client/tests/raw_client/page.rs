@@ -1,6 +1,8 @@
 //! `docs/rust-client.md` says what is so: its programs are the examples, which work, and its figures are
 //! the client's.
 
+use std::assert_matches;
+
 use tinykv_client::batch::{PART_BYTES_MAX, PART_KEYS_MAX};
 use tinykv_client::range::{PAGE_BYTES, PAGE_PAIRS};
 use tinykv_client::retry::{BACKOFF_FIRST, BACKOFF_MAX};
@@ -69,11 +71,11 @@ async fn documented_programs_run_successfully() {
     fake.world().inject(1, [const { Fault::Refuse("no") }; 4]);
     let error = outcomes::store_order(&client, 8, "one").await;
     let error = error.expect_err("nobody knows");
-    assert!(matches!(
+    assert_matches!(
         error,
         Error::Undetermined {
             doubt: Doubt::Told { .. },
             ..
         }
-    ));
+    );
 }

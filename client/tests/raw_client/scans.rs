@@ -1,5 +1,7 @@
 //! Tests the chained options of scans, and scans as a `Stream`.
 
+use std::assert_matches;
+
 use futures::{StreamExt, TryStreamExt};
 use tinykv_client::{Bytes, Scan};
 use tinykv_keys::KEY_BYTES_MAX;
@@ -34,6 +36,6 @@ async fn a_stream_ends_after_its_first_error() {
     let fake = four_regions().await;
     let invalid = Scan::prefix(vec![b'k'; KEY_BYTES_MAX + 1]);
     let mut stream = fake.client(LONG).scan(invalid).into_stream();
-    assert!(matches!(stream.next().await, Some(Err(_))));
+    assert_matches!(stream.next().await, Some(Err(_)));
     assert!(stream.next().await.is_none());
 }

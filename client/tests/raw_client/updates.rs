@@ -1,5 +1,6 @@
 //! Updates that are decided when they are applied, and keys that expire.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -53,14 +54,12 @@ async fn an_update_of_an_incompatible_value_fails_without_effect() {
     assert_eq!(error.conflict(), Some(Conflict::Overflow));
     let error = client.append("long", "x").await.expect_err("too long");
     assert_eq!(error.conflict(), Some(Conflict::TooLong));
-    assert!(
-        matches!(
-            error,
-            Error::DefinitelyNot {
-                reason: Reason::Conflict(_),
-                ..
-            }
-        ),
+    assert_matches!(
+        error,
+        Error::DefinitelyNot {
+            reason: Reason::Conflict(_),
+            ..
+        },
         "{error}"
     );
     for (call, count) in [("increment", 2), ("append", 1)] {

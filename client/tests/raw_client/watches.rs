@@ -1,5 +1,6 @@
 //! Watchers and caches under failures, and their use of connections.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -90,9 +91,9 @@ async fn an_error_ends_the_stream_and_keeps_the_position() {
     fake.world().record("a", "1");
     fake.world().journal.first_mark = 1;
     let items: Vec<_> = futures::StreamExt::collect(&mut watcher).await;
-    assert!(matches!(items[..], [Err(WatchError::HistoryGone { .. })]));
+    assert_matches!(items[..], [Err(WatchError::HistoryGone { .. })]);
     let again = watcher.next().await;
-    assert!(matches!(again, Err(WatchError::HistoryGone { .. })));
+    assert_matches!(again, Err(WatchError::HistoryGone { .. }));
     assert_eq!(watcher.position(), start);
 }
 
@@ -106,7 +107,7 @@ async fn invalid_watches_and_old_stores_have_their_own_errors() {
         Watch::range("a", "a"),
         Watch::key(""),
     ] {
-        assert!(matches!(error(watch).await, WatchError::EmptyRange));
+        assert_matches!(error(watch).await, WatchError::EmptyRange);
     }
     let misplaced = error(Watch::key("a").resolved_every(SHORT)).await;
     assert!(misplaced.to_string().contains("use `confirmed_every`"));
@@ -114,7 +115,7 @@ async fn invalid_watches_and_old_stores_have_their_own_errors() {
     fake.world()
         .inject(1, vec![Fault::Status(Code::Unimplemented); 8]);
     let old = error(Watch::key("a")).await;
-    assert!(matches!(old, WatchError::NotUpgraded { .. }), "{old}");
+    assert_matches!(old, WatchError::NotUpgraded { .. }, "{old}");
 }
 
 #[tokio::test]
@@ -164,7 +165,7 @@ async fn a_cache_reports_a_denial_and_its_size_limit() {
     fake.world().record("a", vec![0; 100]);
     until(|| matches!(cache.error(), Some(WatchError::CacheFull { .. }))).await;
     let full = client.cache_with("", small).await;
-    assert!(matches!(full, Err(WatchError::CacheFull { .. })));
+    assert_matches!(full, Err(WatchError::CacheFull { .. }));
 
     let cache = client.cache("").await.expect("a cache");
     fake.world()

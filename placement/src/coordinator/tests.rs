@@ -1,5 +1,6 @@
 //! The coordinator as an owner drives it: a store that founds a cluster, and what happens then.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -65,7 +66,7 @@ impl World {
         }
         let regions = vec![region(&[1_004, 1_005, 1_006], 5)];
         let routed = world(Command::UpdateRegions { regions });
-        assert!(matches!(routed, Reply::Routed { .. }));
+        assert_matches!(routed, Reply::Routed { .. });
         let mut world = World {
             coordinator: Coordinator::new(&state, START),
             state,
@@ -173,7 +174,7 @@ fn a_split_succeeds_once_all_parts_are_reported_in_any_order() {
         let ordered = world.request(1_200, &at(&[b"m"])).expect("it fits");
         let ordered = ordered.expect("an order at once");
         assert_eq!(ordered.epoch, parent.epoch);
-        assert!(matches!(ordered.change, Change::Split(keys) if keys == [&b"m"[..]]));
+        assert_matches!(ordered.change, Change::Split(keys) if keys == [&b"m"[..]]);
         let halves = world.halves(b"m");
         let first = world.hear(&halves[order[0]], STORES[0], 5).expect("heard");
         assert!(first.changed && first.orders.is_empty(), "{first:?}");

@@ -1,5 +1,7 @@
 //! Step by step to the membership that is wanted, and no step once it is there.
 
+use std::assert_matches;
+
 use tinykv_replica::RegionEpoch;
 
 use super::*;
@@ -155,21 +157,12 @@ fn a_removed_member_is_refused_only_after_its_peer_is_removed() {
     let founder = record(1, 7);
     assert_eq!(check(&state, &region, &founder), Ok(()));
     let stranger = check(&state, &region, &record(77, 7));
-    assert!(
-        matches!(stranger, Err(RegistrationError::RetryLater(_))),
-        "{stranger:?}"
-    );
+    assert_matches!(stranger, Err(RegistrationError::RetryLater(_)));
     let other = check_registration(&state, &region, Some(8), &founder);
-    assert!(
-        matches!(other, Err(RegistrationError::IdentityMismatch(_))),
-        "{other:?}"
-    );
+    assert_matches!(other, Err(RegistrationError::IdentityMismatch(_)));
     apply(&mut state, Command::RemoveMember { member: PeerId(1) });
     let leaving = check(&state, &region, &founder);
-    assert!(
-        matches!(leaving, Err(RegistrationError::RetryLater(_))),
-        "{leaving:?}"
-    );
+    assert_matches!(leaving, Err(RegistrationError::RetryLater(_)));
     assert_eq!(
         state.registered_member(PeerId(1)),
         Some(&founder),
@@ -182,7 +175,7 @@ fn a_removed_member_is_refused_only_after_its_peer_is_removed() {
         "now the state refuses it"
     );
     let refused = apply(&mut state, Command::RegisterMember(founder));
-    assert!(matches!(refused, Reply::Refused(_)), "{refused:?}");
+    assert_matches!(refused, Reply::Refused(_));
 }
 
 #[test]
@@ -279,10 +272,7 @@ fn an_empty_process_replaces_only_a_silent_member_that_the_group_can_spare() {
     };
     assert_eq!(decide(&[3]), Admission::Remove(PeerId(3)));
     for silent in [&[][..], &[2], &[2, 3]] {
-        assert!(
-            matches!(decide(silent), Admission::RetryLater(_)),
-            "{silent:?}"
-        );
+        assert_matches!(decide(silent), Admission::RetryLater(_), "{silent:?}");
     }
 }
 
@@ -309,6 +299,6 @@ fn an_unknown_process_is_added_only_if_it_lists_a_member() {
     let (state, region) = founded();
     let decide = |listed| admission(&state, &region, &join_request(4, listed), &[], &[]);
     assert_eq!(decide(&[1, 4]), Admission::Invite);
-    assert!(matches!(decide(&[4, 5]), Admission::RetryLater(_)));
-    assert!(matches!(decide(&[]), Admission::Refuse(_)));
+    assert_matches!(decide(&[4, 5]), Admission::RetryLater(_));
+    assert_matches!(decide(&[]), Admission::Refuse(_));
 }

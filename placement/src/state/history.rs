@@ -149,6 +149,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn safe_point(reply: &Reply) -> u64 {
@@ -168,14 +170,12 @@ mod tests {
             held.expect("it is in range")
         };
         let reply = hold(&mut state, 40, 10);
-        assert!(
-            matches!(
-                reply,
-                Reply::History {
-                    readable_from: 50,
-                    ..
-                }
-            ),
+        assert_matches!(
+            reply,
+            Reply::History {
+                readable_from: 50,
+                ..
+            },
             "too late"
         );
         hold(&mut state, 60, 10);

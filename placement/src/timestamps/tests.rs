@@ -1,5 +1,7 @@
 //! Timestamps under restarts, fail-over and clocks that jump.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -9,10 +11,10 @@ fn only_the_leader_allocates_timestamps() {
     let mut oracle = Oracle::default();
     assert_eq!(oracle.allocate(1, 5), Allocation::NotServing);
     oracle.begin(3, 0, 10, Oracle::first_bound(0, 10));
-    assert!(matches!(
+    assert_matches!(
         oracle.allocate(1, 10),
         Allocation::Allocated { term: 3, .. }
-    ));
+    );
     oracle.end();
     assert_eq!(oracle.allocate(1, 11), Allocation::NotServing);
 }
@@ -57,10 +59,7 @@ fn timestamps_stay_below_the_persisted_bound() {
         "of an earlier term"
     );
     oracle.raise_bound(7, 4_200);
-    assert!(matches!(
-        oracle.allocate(1, 1_200),
-        Allocation::Allocated { .. }
-    ));
+    assert_matches!(oracle.allocate(1, 1_200), Allocation::Allocated { .. });
     assert_eq!(oracle.wanted_bound(1_200), None);
 }
 

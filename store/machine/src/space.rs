@@ -256,6 +256,8 @@ pub fn key_range(range: EngineRange) -> KeyRange {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn region(start: &'static [u8], end: &'static [u8]) -> Region {
@@ -330,7 +332,7 @@ mod tests {
     fn keys_of_keyspaces_need_their_prefix() {
         let check = |key: &[u8]| Space::Keyspace.check_key(key);
         assert_eq!(check(b"r\0\0\x01k"), Ok(()));
-        assert!(matches!(check(b"r\0\0\x01"), Err(RequestError::Limit(_))));
+        assert_matches!(check(b"r\0\0\x01"), Err(RequestError::Limit(_)));
         assert_eq!(check(b"r\0\0"), Err(RequestError::KeyspacePrefix));
         assert_eq!(check(b"x\0\0\0k"), Err(RequestError::KeyspacePrefix));
         assert_eq!(Space::Keyspace.check_bound(b"s\0\0\0"), Ok(()));

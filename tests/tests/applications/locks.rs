@@ -1,5 +1,6 @@
 //! Locks under their own work, under contention, and without placement.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -163,8 +164,8 @@ fn a_conditional_fenced_write_separates_a_mismatch_from_a_lost_lock() {
         };
         assert!(claim().await? && !claim().await? && lock.loss().is_none());
         client.delete_many(["lock", "row"]).await?;
-        assert!(matches!(claim().await, Err(LockError::Lost { .. })));
-        assert!(matches!(lock.loss(), Some(Loss::KeyChanged)));
+        assert_matches!(claim().await, Err(LockError::Lost { .. }));
+        assert_matches!(lock.loss(), Some(Loss::KeyChanged));
         assert_eq!(client.get("row").await?, None);
 
         let many = (0..2_000).fold(Expect::new(), |all, it| all.absent(it.to_string()));
@@ -192,8 +193,9 @@ fn failed_renewals_and_the_loss_are_traced_with_their_causes() {
         while !events.text().contains("a lock was lost") {
             tokio::task::yield_now().await;
         }
-        assert!(
-            matches!(lock.loss(), Some(Loss::RenewalFailed(_))),
+        assert_matches!(
+            lock.loss(),
+            Some(Loss::RenewalFailed(_)),
             "{:?}",
             lock.loss()
         );

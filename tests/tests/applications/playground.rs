@@ -1,5 +1,6 @@
 //! `tinykv_client::testing`, and the playground's flags behind it.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -90,7 +91,7 @@ fn a_playground_leaves_nothing_behind_even_if_its_test_is_killed() -> Outcome {
 fn a_missing_or_failing_program_is_explained() {
     let error = |options| Playground::start_with(options).expect_err("it fails");
     let missing = error(PlaygroundOptions::new().program("/missing/tinykv-ctl"));
-    assert!(matches!(missing, PlaygroundError::NotInstalled { .. }));
+    assert_matches!(missing, PlaygroundError::NotInstalled { .. });
     assert!(missing.to_string().contains("cargo install"));
     let refused = error(PlaygroundOptions::new().stores(0)).to_string();
     assert!(refused.contains("--stores 0: give 1 to"), "{refused}");

@@ -1,5 +1,6 @@
 //! Archives: past states, retention, and storage that fails.
 
+use std::assert_matches;
 use std::fs;
 
 use tinykv_client::{Credentials, LeaderCalls, TransactionClient, TransactionOptions};
@@ -56,10 +57,7 @@ async fn an_exact_restore_undoes_writes_of_every_kind() {
         ["DBSIZE", "LLEN k2-list"].map(&mut call),
         [2_002, 2_000].map(Answer::Integer)
     );
-    assert!(matches!(
-        call("TTL k3-session"),
-        Answer::Integer(3_000..=3_600)
-    ));
+    assert_matches!(call("TTL k3-session"), Answer::Integer(3_000..=3_600));
     assert!(files(&cluster, "a/restores").is_empty());
 }
 

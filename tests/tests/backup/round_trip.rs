@@ -1,5 +1,6 @@
 //! The normal life cycle of backups.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::Expiry;
@@ -43,10 +44,7 @@ async fn another_cluster_gets_keys_expiry_and_transactions() {
         .expiry("session")
         .await
         .expect("read");
-    assert!(
-        matches!(left, Expiry::In(left) if left.abs_diff(Duration::from_secs(4_900)).as_secs() < 102),
-        "{left:?}"
-    );
+    assert_matches!(left, Expiry::In(left) if left.abs_diff(Duration::from_secs(4_900)).as_secs() < 102);
 
     assert_eq!(
         target.json(&format!("{restore} --prefix k12 --to old/"))["new"],
@@ -124,8 +122,8 @@ async fn the_sample_of_format_1_restores() {
             format!("long={}", "x".repeat(5_000))
         ]
     );
-    assert!(matches!(
+    assert_matches!(
         client(&cluster.placements()).expiry("session").await,
         Ok(Expiry::In(_))
-    ));
+    );
 }

@@ -1,5 +1,6 @@
 //! The changes that each kind of write produces (W1, W5). Each check has its own prefix.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::watch::{ChangeKind, Watch};
@@ -71,13 +72,13 @@ async fn raw_writes(site: &Site) -> Checked {
         .put_with_ttl("a20", "x", Duration::from_secs(3_600))
         .await?;
     let put = receive(&mut all, &["a20=x"]).await?.remove(0);
-    assert!(matches!(
+    assert_matches!(
         put.kind,
         ChangeKind::Put {
             expires_at: Some(_),
             ..
         }
-    ));
+    );
     assert_eq!(put.commit, None);
 
     client.increment("a2", 4).await?;
@@ -217,7 +218,7 @@ async fn long_values(site: &Site) -> Checked {
     let expected = ["long=5000 bytes", "long=8388608 bytes", "long=5000 bytes"];
     for watcher in [&mut raw, &mut txn] {
         for (change, written) in receive(watcher, &expected).await?.iter().zip(&values) {
-            assert!(matches!(&change.kind, ChangeKind::Put { value, .. } if value == written));
+            assert_matches!(&change.kind, ChangeKind::Put { value, .. } if value == written);
         }
     }
     let mut listing = site.txn.watch(Watch::key("long").with_values()).await?;

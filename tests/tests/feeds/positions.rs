@@ -1,5 +1,7 @@
 //! Ranges and positions that a watch must refuse, and the feeds of a clone (W3).
 
+use std::assert_matches;
+
 use tinykv_client::watch::{Position, Watch, WatchError};
 use tinykv_client::{TransactionClient, TransactionOptions};
 use tinykv_cluster::load;
@@ -13,7 +15,7 @@ fn bad_ranges_and_positions_are_refused_and_a_clone_has_its_own_feeds() {
             let range = || Watch::range(start, end);
             for opened in [site.raw.watch(range()).await, site.txn.watch(range()).await] {
                 let error = ending(opened).await;
-                assert!(matches!(error, WatchError::EmptyRange), "{error}");
+                assert_matches!(error, WatchError::EmptyRange, "{error}");
             }
         }
         let position = site.raw.watch(Watch::prefix("k")).await?.position();
@@ -21,7 +23,7 @@ fn bad_ranges_and_positions_are_refused_and_a_clone_has_its_own_feeds() {
         other_keys(site, &position).await?;
         let other = Site::start(1).await?;
         let error = ending(other.raw.resume(&position).await).await;
-        assert!(matches!(error, WatchError::OtherCluster { .. }), "{error}");
+        assert_matches!(error, WatchError::OtherCluster { .. }, "{error}");
         drop(other);
         clone(site, &position).await
     });
@@ -35,7 +37,7 @@ fn damaged(position: &Position) {
         flipped[at] ^= 1;
         for damaged in [&flipped[..], &bytes[..at]] {
             let read = Position::from_bytes(damaged);
-            assert!(matches!(read, Err(WatchError::DamagedPosition)), "{read:?}");
+            assert_matches!(read, Err(WatchError::DamagedPosition));
         }
     }
 }
@@ -52,7 +54,7 @@ async fn other_keys(site: &Site, raw: &Position) -> Checked {
         in_keyspace.resume(&txn).await,
     ] {
         let error = ending(opened).await;
-        assert!(matches!(error, WatchError::OtherKeys { .. }), "{error}");
+        assert_matches!(error, WatchError::OtherKeys { .. }, "{error}");
     }
     Ok(())
 }
@@ -67,7 +69,7 @@ async fn clone(site: &Site, position: &Position) -> Checked {
     let address = made["placement"].as_str().ok_or("no address")?;
     let clone = load::client(&[address.to_owned()], PATIENCE).await?;
     let error = ending(clone.resume(position).await).await;
-    assert!(matches!(error, WatchError::OtherCluster { .. }), "{error}");
+    assert_matches!(error, WatchError::OtherCluster { .. }, "{error}");
 
     let mut watcher = clone.watch(Watch::prefix("k")).await?;
     clone.put("k", "clone").await?;

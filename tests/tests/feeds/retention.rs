@@ -1,5 +1,6 @@
 //! The limits on a journal's size and life (W4). `lab watch space` bounds the times.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::watch::{Position, Watch, WatchError};
@@ -43,7 +44,7 @@ fn a_watcher_gets_an_error_if_its_history_is_gone_or_feeds_are_disabled() {
         site.cluster.until_metric(JOURNALS, 1..).await?;
         site.cluster.json("config set watch_keep_ms 0");
         let error = ending(Ok(watcher)).await;
-        assert!(matches!(error, WatchError::Disabled { .. }), "{error}");
+        assert_matches!(error, WatchError::Disabled { .. }, "{error}");
         assert!(error.to_string().contains("watch_keep_ms"), "{error}");
         site.cluster.until_metric(JOURNALS, ..=0).await?;
         Ok(())
@@ -94,6 +95,6 @@ async fn size_limit(site: &Site) -> Checked<Position> {
 
 async fn assert_gone(site: &Site, position: &Position, setting: &str) {
     let error = ending(site.raw.resume(position).await).await;
-    assert!(matches!(error, WatchError::HistoryGone { .. }), "{error}");
+    assert_matches!(error, WatchError::HistoryGone { .. }, "{error}");
     assert!(error.to_string().contains(setting), "{error}");
 }

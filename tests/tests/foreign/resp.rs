@@ -1,5 +1,6 @@
 //! Tests a cluster's RESP servers at the byte level, without any third-party program.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -156,13 +157,10 @@ fn times(server: &mut Connection) -> io::Result<()> {
     assert_eq!(server.call(&["PERSIST", "t"])?, Answer::Integer(0));
     assert_eq!(server.call(&["EXPIRE", "t", "1000"])?, Answer::Integer(1));
     let left = server.call(&["PTTL", "t"])?;
-    assert!(
-        matches!(left, Answer::Integer(900_000..=1_000_000)),
-        "{left:?}"
-    );
+    assert_matches!(left, Answer::Integer(900_000..=1_000_000));
     assert_eq!(server.call(&["SET", "t", "w", "KEEPTTL"])?, Answer::ok());
     let left = server.call(&["TTL", "t"])?;
-    assert!(matches!(left, Answer::Integer(900..=1_000)), "{left:?}");
+    assert_matches!(left, Answer::Integer(900..=1_000));
     assert_eq!(server.call(&["PERSIST", "t"])?, Answer::Integer(1));
     assert_eq!(server.call(&["SET", "t", "x", "PX", "50"])?, Answer::ok());
     while server.call(&["GET", "t"])? != Answer::Null {}

@@ -1,5 +1,6 @@
 //! `import redis://` and `import dump.rdb`, from servers that the test starts.
 
+use std::assert_matches;
 use std::process::{Child, Command, Stdio};
 
 use tinykv_cluster::resp::{Answer, Connection};
@@ -70,10 +71,10 @@ fn a_running_redis_is_imported() {
         &import,
         "`huge` of database 0: a value is longer than 8 MiB",
     );
-    assert!(matches!(
+    assert_matches!(
         run(&mut tinykv, "TTL later")[0],
         Answer::Integer(800..=1_030)
-    ));
+    );
     let before = contents(&mut tinykv);
     run(
         &mut redis,

@@ -1,5 +1,7 @@
 //! Libraries of functions on several stores, and in backups and exports.
 
+use std::assert_matches;
+
 use tinykv_cluster::Cluster;
 use tinykv_cluster::resp::{Answer, Connection};
 
@@ -45,7 +47,7 @@ fn all_stores_call_the_latest_libraries_which_backups_and_exports_hold() {
     });
     assert_eq!(run(one, "FLUSHALL; DBSIZE")[1], Answer::Integer(0));
     let listed = run(other, "FUNCTION LIST WITHCODE");
-    assert!(matches!(&listed[0], Answer::Array(all) if all.len() == 17));
+    assert_matches!(&listed[0], Answer::Array(all) if all.len() == 17);
 
     let folder = tempfile::tempdir().expect("a folder");
     let [backups, file] =

@@ -1,5 +1,7 @@
 //! A string that Redis's commands have divided into pages is whole for every other reader.
 
+use std::assert_matches;
+
 use tinykv_client::Scope;
 use tinykv_client::watch::{ChangeKind, Watch};
 use tinykv_cluster::resp::Answer;
@@ -94,7 +96,7 @@ fn every_reader_sees_the_whole_of_a_paged_string() {
                 break change;
             }
         };
-        assert!(matches!(change.kind, ChangeKind::Put { value, .. } if value == text + "c"));
+        assert_matches!(change.kind, ChangeKind::Put { value, .. } if value == text + "c");
         Ok::<_, String>(())
     });
 

@@ -1,5 +1,6 @@
 //! A connection ends once its identity is no longer valid, and only then (P7).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::Credentials;
@@ -47,7 +48,7 @@ impl Held {
         let mut read = Vec::new();
         while !read.ends_with(self.answer.as_bytes()) {
             let count = timeout(PATIENCE, self.stream.read_buf(&mut read)).await;
-            assert!(matches!(count, Ok(Ok(1..))), "{}: {count:?}", self.request);
+            assert_matches!(count, Ok(Ok(1..)), "{}: {count:?}", self.request);
         }
     }
 

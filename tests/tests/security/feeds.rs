@@ -1,5 +1,6 @@
 //! Checks that every page of a change feed needs a grant on its whole range (W6).
 
+use std::assert_matches;
 use std::error::Error;
 
 use tinykv_client::watch::{Watch, WatchError, Watcher};
@@ -23,10 +24,7 @@ async fn a_feed_needs_a_grant_on_its_whole_range_for_every_page() -> Result<(), 
     for end in ["a0\0", "c", ""] {
         let range = || Watch::range("a/", end);
         for opened in [reader.watch(range()).await, txn.watch(range()).await] {
-            assert!(
-                matches!(opened, Err(WatchError::Denied { .. })),
-                "up to {end:?}"
-            );
+            assert_matches!(opened, Err(WatchError::Denied { .. }), "up to {end:?}");
         }
         let position = admin.watch(range()).await?.position();
         admin.put("a0", "confidential").await?;
@@ -57,6 +55,6 @@ async fn a_feed_needs_a_grant_on_its_whole_range_for_every_page() -> Result<(), 
 
 async fn assert_denied(opened: Result<Watcher, WatchError>) {
     let error = ending(opened).await;
-    assert!(matches!(error, WatchError::Denied { .. }), "{error}");
+    assert_matches!(error, WatchError::Denied { .. }, "{error}");
     assert!(error.to_string().contains("lacks read"), "{error}");
 }

@@ -1,5 +1,6 @@
 //! Rebuilds placement with authentication enabled (M13, M14).
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::fs;
 
@@ -222,11 +223,9 @@ impl Secured {
 
     async fn until_superseded(&mut self, node: Node) {
         let exit = timeout(PATIENCE, self.cluster.wait_for_exit(node)).await;
-        assert!(
-            matches!(exit, Ok(Ok(status)) if status.code() == Some(3)),
+        assert_matches!(exit, Ok(Ok(status)) if status.code() == Some(3),
             "{}",
-            self.cluster.logs()
-        );
+            self.cluster.logs());
     }
 
     /// Splits at `key`. Placement refuses that while its own operators change the region.

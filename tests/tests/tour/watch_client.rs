@@ -4,6 +4,7 @@
 #[path = "../../../client/examples/watch.rs"]
 mod watch_example;
 
+use std::assert_matches;
 use std::error::Error;
 use std::time::Duration;
 
@@ -121,7 +122,7 @@ fn a_stream_in_a_keyspace_has_long_values_and_resolved_timestamps() {
         );
         assert_eq!(watcher.position().range(), (Bytes::new(), Bytes::new()));
         let refused = raw.resume(&watcher.position()).await;
-        assert!(matches!(refused, Err(WatchError::OtherKeys { .. })));
+        assert_matches!(refused, Err(WatchError::OtherKeys { .. }));
         Ok(())
     });
 }

@@ -1,5 +1,6 @@
 //! Histories it must accept, and bad ones it must reject; a checker that accepts all is worthless.
 
+use std::assert_matches;
 use std::fs::DirEntry;
 use std::path::Path;
 
@@ -69,10 +70,7 @@ fn accepts(history: &[Operation]) {
 
 fn rejects(history: &[Operation]) {
     let violation = check(history).expect_err("a bad history was accepted");
-    assert!(
-        matches!(violation, Violation::NotLinearizable { .. }),
-        "{violation}"
-    );
+    assert_matches!(violation, Violation::NotLinearizable { .. }, "{violation}");
 }
 
 #[test]
@@ -373,7 +371,7 @@ fn scanned(
 
 fn is_torn(history: &[Operation]) {
     let violation = check(history).expect_err("a torn scan was accepted");
-    assert!(matches!(violation, Violation::Torn(_)), "{violation}");
+    assert_matches!(violation, Violation::Torn(_), "{violation}");
 }
 
 /// `x` is set to 1 and then 2, and afterwards `y` to 1. A reader that sees the new `y` must see the
@@ -465,17 +463,11 @@ fn a_partly_visible_batch_is_rejected() {
 fn a_key_used_as_two_data_types_is_rejected() {
     let add = op(1, 2, 3, Action::Increment(1), Outcome::Sum(1));
     let violation = check(&[put(0, 1, "a"), add]).expect_err("a number after a text");
-    assert!(
-        matches!(violation, Violation::Malformed { .. }),
-        "{violation}"
-    );
+    assert_matches!(violation, Violation::Malformed { .. }, "{violation}");
     let append = |begin| {
         let element = Action::Append("a;".to_owned());
         op(1, begin, begin + 1, element, Outcome::Unknown)
     };
     let violation = check(&[append(0), append(2)]).expect_err("they cannot be told apart");
-    assert!(
-        matches!(violation, Violation::Malformed { .. }),
-        "{violation}"
-    );
+    assert_matches!(violation, Violation::Malformed { .. }, "{violation}");
 }

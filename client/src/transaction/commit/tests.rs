@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 mod histories;
@@ -16,9 +18,9 @@ fn lost() -> TransactionError {
 fn locked() -> Commit {
     let mut commit = Commit::default();
     commit.on_locked(Vec::new());
-    assert!(matches!(commit.step(), Step::Draw));
+    assert_matches!(commit.step(), Step::Draw);
     commit.on_drawn(timestamp(9));
-    assert!(matches!(commit.step(), Step::Commit(at) if at == timestamp(9)));
+    assert_matches!(commit.step(), Step::Commit(at) if at == timestamp(9));
     commit
 }
 
@@ -26,14 +28,14 @@ fn locked() -> Commit {
 fn committing_the_primary_key_commits_the_transaction() {
     let mut commit = locked();
     commit.on_answer(Ok(timestamp(9)));
-    assert!(matches!(commit.step(), Step::Committed(at) if at == timestamp(9)));
+    assert_matches!(commit.step(), Step::Committed(at) if at == timestamp(9));
 }
 
 #[test]
 fn a_reader_may_push_the_commit_timestamp() {
     let mut commit = locked();
     commit.on_answer(Err(Refusal::TooEarly));
-    assert!(matches!(commit.step(), Step::Draw));
+    assert_matches!(commit.step(), Step::Draw);
 }
 
 #[test]
@@ -51,12 +53,12 @@ fn a_lost_commit_response_triggers_a_status_check() {
     let doubtful = || {
         let mut commit = locked();
         commit.on_failure(lost());
-        assert!(matches!(commit.step(), Step::Ask));
+        assert_matches!(commit.step(), Step::Ask);
         commit
     };
     let mut commit = doubtful();
     commit.on_fate(Fate::Committed(timestamp(9)));
-    assert!(matches!(commit.step(), Step::Committed(_)));
+    assert_matches!(commit.step(), Step::Committed(_));
 
     let failed = |mut commit: Commit, end: &dyn Fn(&mut Commit)| {
         end(&mut commit);
@@ -78,7 +80,7 @@ fn a_lost_commit_response_triggers_a_status_check() {
 fn a_lost_lock_triggers_a_status_check() {
     let mut commit = locked();
     commit.on_answer(Err(Refusal::Other("no lock".to_owned())));
-    assert!(matches!(commit.step(), Step::Ask));
+    assert_matches!(commit.step(), Step::Ask);
     commit.on_fate(Fate::RolledBack);
     let Step::Failed(error) = commit.step() else {
         panic!("{commit:?}");
@@ -90,16 +92,13 @@ fn a_lost_lock_triggers_a_status_check() {
 fn a_lost_prewrite_that_may_have_committed_triggers_a_status_check() {
     let mut commit = Commit::default();
     commit.on_failure(lost());
-    assert!(
-        matches!(commit.step(), Step::Failed(_)),
-        "they were only locked"
-    );
+    assert_matches!(commit.step(), Step::Failed(_), "they were only locked");
     let mut commit = Commit::default();
     commit.on_tried_at_once();
     commit.on_failure(lost());
-    assert!(matches!(commit.step(), Step::Ask));
+    assert_matches!(commit.step(), Step::Ask);
     commit.on_fate(Fate::Committed(timestamp(9)));
-    assert!(matches!(commit.step(), Step::Committed(at) if at == timestamp(9)));
+    assert_matches!(commit.step(), Step::Committed(at) if at == timestamp(9));
 }
 
 #[test]
@@ -121,10 +120,7 @@ fn a_commit_that_yields_to_a_lock_is_ended_before_a_retry() {
         commit.on_locked(vec![Refusal::Locked(lock.clone())]);
         let (key, age) = (key.clone(), Duration::ZERO);
         commit.on_failure(TransactionError::Locked { key, age });
-        assert!(
-            matches!(commit.step(), Step::Ask),
-            "a late copy may commit it"
-        );
+        assert_matches!(commit.step(), Step::Ask, "a late copy may commit it");
         commit.on_fate(fate);
         match commit.step() {
             Step::Failed(error) => assert!(error.is_retryable() && !is_committed),
@@ -148,7 +144,7 @@ fn a_refusal_is_definite_unless_an_earlier_attempt_may_have_committed() {
         commit.on_failure(Error::DefinitelyNot { reason, story }.into());
         commit.step()
     };
-    assert!(matches!(step_after(true, false), Step::Failed(error) if !error.is_undetermined()));
-    assert!(matches!(step_after(false, false), Step::Ask));
-    assert!(matches!(step_after(true, true), Step::Ask));
+    assert_matches!(step_after(true, false), Step::Failed(error) if !error.is_undetermined());
+    assert_matches!(step_after(false, false), Step::Ask);
+    assert_matches!(step_after(true, true), Step::Ask);
 }

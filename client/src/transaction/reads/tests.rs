@@ -1,5 +1,7 @@
 //! Compares the recorded reads with running the program again.
 
+use std::assert_matches;
+
 use proptest::collection::btree_map;
 use proptest::option;
 use proptest::prelude::*;
@@ -82,10 +84,10 @@ fn reads_beyond_the_limit_are_dropped_and_fail_the_commit() {
         reads.on_get(&number.to_be_bytes().repeat(30_000), None);
     }
     assert!(reads.keys.is_empty());
-    assert!(matches!(
+    assert_matches!(
         reads.to_repeat(|_| true),
         Err(TransactionError::TooManyReads { .. })
-    ));
+    );
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests how the rules treat a region after a peer was removed manually.
 
+use std::assert_matches;
+
 use super::*;
 use tinykv_replica::PeerRole;
 
@@ -12,10 +14,10 @@ fn rules_after_removal(role: PeerRole) -> Vec<Rule> {
     world.hear(&region, STORES[0], 5).expect("heard");
     let from = StoreId(STORES[2]);
     let order = world.request(1_200, &ManualRequest::RemovePeer { from });
-    assert!(matches!(
+    assert_matches!(
         order.expect("it fits").expect("an order").change,
         Change::Remove(_)
-    ));
+    );
     region.peers.truncate(2);
     region.epoch.conf_ver += 1;
     world.hear(&region, STORES[0], 5).expect("heard");

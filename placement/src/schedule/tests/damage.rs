@@ -1,5 +1,7 @@
 //! D6: a damaged peer is replaced under a new id, never repaired in place.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -132,7 +134,7 @@ fn a_split_does_not_delay_replacing_a_damaged_peer() {
     )
     .expect("of this epoch");
     let progress = operator.advance(&world.view, &world.settings, NOW);
-    assert!(matches!(progress, Progress::Order(_)), "{progress:?}");
+    assert_matches!(progress, Progress::Order(_));
     world.damage(2, [1]);
     let cause = CancelCause::PeerDamaged { peer: PeerId(102) };
     let progress = operator.advance(&world.view, &world.settings, NOW);
@@ -185,7 +187,7 @@ fn an_unreadable_voter_stays_until_another_replica_is_verified() {
         world.admit();
         let mut operator = world.view.operators.take(GroupId(1)).expect("a removal");
         let progress = operator.advance(&world.view, &world.settings, NOW);
-        assert!(matches!(progress, Progress::Order(_)), "{progress:?}");
+        assert_matches!(progress, Progress::Order(_));
         world.known(1).region.peers.remove(1);
         assert_eq!(world.planned(), ["1: add on 2 (missing-replica)"]);
     }

@@ -1,5 +1,7 @@
 //! The scheduler under placement rules.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -136,16 +138,13 @@ fn manual_requests_against_a_rule_are_refused() {
         shift(2, 5),
         shift(1, 4),
     ] {
-        assert!(matches!(
-            ask(request),
-            Err(ManualRefusal::AgainstRule { .. })
-        ));
+        assert_matches!(ask(request), Err(ManualRefusal::AgainstRule { .. }));
     }
     assert!(ask(shift(2, 4)).is_ok());
-    assert!(matches!(
+    assert_matches!(
         ask(ManualRequest::Merge { target: GroupId(2) }),
         Err(ManualRefusal::RuleBound { .. })
-    ));
+    );
 }
 
 proptest! {

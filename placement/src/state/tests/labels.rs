@@ -1,5 +1,7 @@
 //! Tests store labels and the location settings.
 
+use std::assert_matches;
+
 use super::*;
 
 fn labels<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
@@ -59,13 +61,13 @@ fn a_label_needs_a_known_level_and_a_valid_value() {
         assert!(refusal.contains("no spaces"), "{refusal}");
     }
     let refusal = refused(&mut state, set(1_009, [("zone", "a")]));
-    assert!(matches!(refusal, Refusal::UnknownStore { .. }), "{refusal}");
+    assert_matches!(refusal, Refusal::UnknownStore { .. }, "{refusal}");
     let stranger = StoreRecord {
         labels: labels([("disk", "ssd")]),
         ..store(1_003)
     };
     let refusal = refused(&mut state, Command::PutStore(stranger));
-    assert!(matches!(refusal, Refusal::UnknownLevel { .. }), "{refusal}");
+    assert_matches!(refusal, Refusal::UnknownLevel { .. }, "{refusal}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! M1 and M8: which description of a range wins.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Regions 1 ["", "d") at 2.2, 2 ["d", "m") at 3.5, 3 ["m", "") at 1.1.
@@ -157,6 +159,6 @@ fn malformed_descriptions_are_refused() {
     ];
     for case in cases {
         let refusal = routes.check(&case).expect_err("malformed");
-        assert!(matches!(refusal, Refusal::BadRegion { .. }), "{refusal}");
+        assert_matches!(refusal, Refusal::BadRegion { .. }, "{refusal}");
     }
 }

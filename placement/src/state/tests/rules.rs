@@ -1,5 +1,7 @@
 //! Tests the effects and the refusals of each command.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -181,7 +183,7 @@ fn a_store_with_a_mismatched_identity_is_refused() {
         |record| record.start_number = 0,
     ] {
         let refusal = refused(&mut state, change(edit));
-        assert!(matches!(refusal, Refusal::BadStore { .. }), "{refusal}");
+        assert_matches!(refusal, Refusal::BadStore { .. }, "{refusal}");
     }
 }
 
@@ -209,7 +211,7 @@ fn only_one_copy_of_a_store_directory_is_admitted() {
         assert_eq!(refusal, expected);
     }
     let late = refused(&mut state, start(&[(1, 10)]));
-    assert!(matches!(late, Refusal::CopiedDirectory { .. }), "{late}");
+    assert_matches!(late, Refusal::CopiedDirectory { .. }, "{late}");
     assert_eq!(apply(&mut state, start(&[(2, 20), (3, 30)])), Reply::Done);
     let known = state.stores()[&StoreId(1_000)].last_start();
     let expected = Start {
@@ -539,5 +541,5 @@ fn regions_with_unknown_stores_or_unallocated_ids_are_refused() {
     let mut invented = at(region(1_001, "", "m", &[1_000]), 3, 1);
     invented.peers[0].id = PeerId(10_000);
     let refusal = refused(&mut state, update(invented));
-    assert!(matches!(refusal, Refusal::BadRegion { .. }), "{refusal}");
+    assert_matches!(refusal, Refusal::BadRegion { .. }, "{refusal}");
 }

@@ -1,5 +1,6 @@
 //! Bad input and faults: one typed answer each, and nothing half done (D4, D8).
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ fn a_directory_in_use_cannot_be_opened_again() {
     let store = open(&env);
     let error = Standalone::open(env.shared(), Path::new(DIR), tiny_standalone());
     let error = error.expect_err("in use");
-    assert!(matches!(error, EngineError::InUse { .. }));
+    assert_matches!(error, EngineError::InUse { .. });
     assert_eq!(error.to_string(), "data/engine is in use");
     assert_eq!(error.kind(), ErrorKind::Unusable);
     drop(store);
@@ -136,7 +137,7 @@ fn a_cluster_directory_cannot_be_opened_as_standalone() {
     recovery.writer.sync().expect("sync");
     drop((engine, recovery));
     let error = Standalone::open(env.shared(), dir, tiny_standalone()).expect_err("foreign");
-    assert!(matches!(error, EngineError::NotStandalone { .. }));
+    assert_matches!(error, EngineError::NotStandalone { .. });
     assert_eq!(
         error.to_string(),
         "data/engine belongs to a store: it holds group 40"

@@ -11,6 +11,7 @@ mod released;
 mod steps;
 mod updates;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -137,7 +138,7 @@ impl Single {
             waiter: Some(waiter),
         }));
         let outcome = single.answer(waiter);
-        assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Ok(_));
         single
     }
 
@@ -415,12 +416,9 @@ fn commands_cannot_access_internal_keys() {
         },
     };
     let outcome = single.outcome(&command);
-    assert!(
-        matches!(
-            outcome,
-            Outcome::DefinitelyNot(Refusal::KeyNotInRegion { .. })
-        ),
-        "{outcome:?}"
+    assert_matches!(
+        outcome,
+        Outcome::DefinitelyNot(Refusal::KeyNotInRegion { .. })
     );
 }
 
@@ -438,10 +436,7 @@ fn undecodable_commands_are_refused() {
     for bytes in [Bytes::new(), Bytes::from_static(b"\xFF"), empty_value] {
         let command = StoreMachine::decode(&bytes);
         let refused = command.and_then(|command| StoreMachine::check(&region, &command));
-        assert!(
-            matches!(refused, Err(Refusal::Malformed { .. })),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(Refusal::Malformed { .. }));
     }
 }
 
@@ -460,13 +455,13 @@ fn a_region_without_expiring_values_never_writes_its_time() {
                 },
             },
         };
-        assert!(matches!(
+        assert_matches!(
             single.reply(&command),
             Reply::Swapped {
                 succeeded: true,
                 ..
             }
-        ));
+        );
     }
     assert_eq!(single.time(), PlacementTime(0));
 }

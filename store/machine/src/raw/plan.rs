@@ -249,6 +249,8 @@ pub fn check_size(operation: Operation) -> Result<Operation, RequestError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use tinykv_command::steps::Step;
 
@@ -340,10 +342,7 @@ mod tests {
             Err(RequestError::BatchTooLong(2 * value.len() + 2))
         );
         let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((&value, 0)));
-        assert!(
-            matches!(swap, Err(RequestError::BatchTooLong(_))),
-            "{swap:?}"
-        );
+        assert_matches!(swap, Err(RequestError::BatchTooLong(_)));
         let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((b"v", 0)));
         assert!(swap.is_ok());
     }
@@ -351,14 +350,14 @@ mod tests {
     #[test]
     fn a_batch_with_one_invalid_pair_is_refused() {
         let pairs = [pair(b"k", b"v"), pair(b"", b"v")];
-        assert!(matches!(
+        assert_matches!(
             batch_put(PLAIN, pairs.into_iter()),
             Err(RequestError::Limit(_))
-        ));
+        );
         let keys = [&b"k"[..], b""];
-        assert!(matches!(
+        assert_matches!(
             batch_delete(PLAIN, keys.into_iter()),
             Err(RequestError::Limit(_))
-        ));
+        );
     }
 }

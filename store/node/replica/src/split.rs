@@ -104,6 +104,8 @@ fn check_ids(region: &Region, children: usize, ids: &[SplitIds]) -> Result<(), S
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::region::{RegionEpoch, StoreId};
 
@@ -190,16 +192,10 @@ mod tests {
             let refusal = SplitRefusal::KeysNotAscending { key: "f".into() };
             assert_eq!(refused(&keys, &two), refusal);
         }
-        assert!(matches!(
-            refused(&[], &[]),
-            SplitRefusal::TooMany { keys: 0, .. }
-        ));
+        assert_matches!(refused(&[], &[]), SplitRefusal::TooMany { keys: 0, .. });
         let wrong = |ids: &[SplitIds]| {
             let refusal = refused(&["f", "m"], ids);
-            assert!(
-                matches!(refusal, SplitRefusal::WrongIds { .. }),
-                "{refusal:?}"
-            );
+            assert_matches!(refusal, SplitRefusal::WrongIds { .. });
         };
         wrong(&two[..1]);
         wrong(&[ids(10, [11, 12]), ids(10, [21, 22])]);

@@ -1,5 +1,6 @@
 //! Reads under a lease, and without one.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use tinykv_node::handle::NodeHandle;
@@ -24,7 +25,7 @@ async fn no_lease_read_is_served_if_lease_reads_are_disabled() {
         let leader = cluster.leader(1).await;
         let node = cluster.node(leader);
         let read = node.read(target(&node, 1), None).await;
-        assert!(matches!(read, Outcome::Ok(Answer::Read(_))), "{read:?}");
+        assert_matches!(read, Outcome::Ok(Answer::Read(_)));
         // Alone it cannot know whether another leads.
         for store in (1..=3).filter(|store| *store != leader) {
             cluster.kill(store).await;

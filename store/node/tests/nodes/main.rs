@@ -10,6 +10,7 @@ mod sleep;
 mod splits;
 mod support;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use cluster::{Cluster, target, voter};
@@ -161,12 +162,9 @@ async fn invalid_and_interrupted_requests_are_answered() {
         assert_eq!(nowhere, Outcome::DefinitelyNot(Refusal::RegionNotFound));
         let malformed = Command::new(RegionEpoch::FIRST, b"no equals sign");
         let malformed = node.propose(target(&node, 1), malformed).await;
-        assert!(
-            matches!(malformed, Outcome::DefinitelyNot(Refusal::Malformed { .. })),
-            "{malformed:?}"
-        );
+        assert_matches!(malformed, Outcome::DefinitelyNot(Refusal::Malformed { .. }));
         let read = node.read(target(&node, 1), None).await;
-        assert!(matches!(read, Outcome::Ok(Answer::Read(_))), "{read:?}");
+        assert_matches!(read, Outcome::Ok(Answer::Read(_)));
         // Without its followers the leader cannot commit; what waits is answered at its end.
         for store in (1..=3).filter(|store| *store != leader) {
             cluster.kill(store).await;

@@ -1,5 +1,6 @@
 //! Tests that idle groups hibernate and wake up on demand.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_raft::GroupId;
@@ -57,7 +58,7 @@ async fn idle_groups_cost_nothing_until_a_request_wakes_them() {
         let leader = cluster.leader(2).await;
         let node = cluster.node(leader);
         let read = node.read(target(&node, 2), None).await;
-        assert!(matches!(read, Outcome::Ok(Answer::Read(_))), "{read:?}");
+        assert_matches!(read, Outcome::Ok(Answer::Read(_)));
         cluster.hibernating(&[1, 2, 3], GROUPS as usize).await;
         cluster.end().await;
     })

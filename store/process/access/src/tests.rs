@@ -1,4 +1,5 @@
 use core::net::IpAddr;
+use std::assert_matches;
 use std::time::Duration;
 
 use proptest::collection::vec;
@@ -82,7 +83,7 @@ proptest! {
 fn prefix_grants_and_keyspace_grants_never_overlap() {
     for prefix in [&b""[..], b"x", b"x\0\0\0a"] {
         let refused = with_ada(&[on_prefix(Level::Read, prefix)]);
-        assert!(matches!(refused, Err(Refusal::Keyspaces(_))), "{refused:?}");
+        assert_matches!(refused, Err(Refusal::Keyspaces(_)));
     }
     let scope = Scope::Keyspace {
         id: 0,
@@ -107,10 +108,10 @@ fn prefix_grants_and_keyspace_grants_never_overlap() {
 fn a_nested_grant_must_have_a_higher_level() {
     let pair = |outer, inner| with_ada(&[on_prefix(outer, b"a/"), on_prefix(inner, b"a/b")]);
     assert!(pair(Level::Read, Level::Write).is_ok());
-    assert!(matches!(
+    assert_matches!(
         pair(Level::Write, Level::Read),
         Err(Refusal::Overlap { .. })
-    ));
+    );
 }
 
 #[test]

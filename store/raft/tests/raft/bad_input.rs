@@ -1,6 +1,7 @@
 //! Invalid input: inconsistent settings, and messages that no correct peer sends. Each is rejected
 //! with a reason and changes nothing.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,13 +86,13 @@ fn invalid_appends_are_refused() {
         append(id(u64::MAX, 5), Vec::new(), 0),
     ];
     for body in malformed {
-        assert!(matches!(refused(from(2, 5, body)), StepError::Malformed(_)));
+        assert_matches!(refused(from(2, 5, body)), StepError::Malformed(_));
     }
     let conflict = append(id(0, 0), vec![entry(1, 4, Payload::Empty)], 0);
     let error = refused(from(2, 5, conflict));
-    assert!(matches!(error, StepError::CommittedConflict { .. }));
+    assert_matches!(error, StepError::CommittedConflict { .. });
     let error = refused(from(3, 5, append(id(1, 5), Vec::new(), 1)));
-    assert!(matches!(error, StepError::TwoLeaders { .. }));
+    assert_matches!(error, StepError::TwoLeaders { .. });
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn invalid_membership_changes_are_refused() {
         };
         let entry = entry(2, 5, Payload::Membership(change));
         let error = refused(from(2, 5, append(id(1, 5), vec![entry], 1)));
-        assert!(matches!(error, StepError::Malformed(_)));
+        assert_matches!(error, StepError::Malformed(_));
     }
 }
 
@@ -120,9 +121,9 @@ fn misaddressed_messages_are_refused() {
     let heartbeat = || append(id(1, 5), Vec::new(), 1);
     let mut other = from(2, 5, heartbeat());
     other.to = PeerId(9);
-    assert!(matches!(refused(other), StepError::WrongReceiver { .. }));
+    assert_matches!(refused(other), StepError::WrongReceiver { .. });
     let own = from(1, 5, heartbeat());
-    assert!(matches!(refused(own), StepError::WrongReceiver { .. }));
+    assert_matches!(refused(own), StepError::WrongReceiver { .. });
 }
 
 /// A single message must not exhaust a group's term numbers.
@@ -171,7 +172,7 @@ fn vote_requests_and_timeout_now_with_a_mismatched_term_are_refused() {
     };
     let order = MessageBody::TimeoutNow(TimeoutNow { token });
     for body in [request(VoteKind::Vote), request(VoteKind::PreVote), order] {
-        assert!(matches!(refused(from(2, 5, body)), StepError::Malformed(_)));
+        assert_matches!(refused(from(2, 5, body)), StepError::Malformed(_));
     }
 }
 
@@ -198,7 +199,7 @@ fn invalid_snapshots_are_refused() {
             configuration,
         };
         let message = Message::snapshot(PeerId(2), PeerId(1), Term(5), metadata);
-        assert!(matches!(refused(message), StepError::Malformed(_)));
+        assert_matches!(refused(message), StepError::Malformed(_));
     }
 }
 
@@ -238,7 +239,7 @@ fn replies_to_unsent_appends_are_refused() {
     let term = raft.term().0;
     for body in [reply(99, 1, 1), reply(0, 99, 1), reply(0, 1, 2)] {
         let error = raft.step(from(2, term, body), NOW);
-        assert!(matches!(error, Err(StepError::NeverSent { .. })));
+        assert_matches!(error, Err(StepError::NeverSent { .. }));
     }
     assert_eq!(raft.status(), before);
 }

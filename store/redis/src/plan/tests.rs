@@ -1,6 +1,7 @@
 mod page;
 mod units;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::PutOptions;
@@ -259,22 +260,16 @@ fn a_session_keeps_its_client_name_and_protocol() {
     assert_eq!(act("CLIENT ID"), Action::Answer(Reply::Integer(7)));
     assert_eq!(act("CLIENT GETNAME"), Action::Answer(Reply::Null));
     assert_eq!(act("CLIENT SETINFO LIB-NAME x"), Action::Answer(Reply::OK));
-    assert!(matches!(
+    assert_matches!(
         act("HELLO 3 SETNAME me"),
         Action::SwitchProtocol(Protocol::Resp3, Reply::Map(_))
-    ));
+    );
     assert_eq!(
         act("CLIENT GETNAME"),
         Action::Answer(Reply::Bulk(key("me")))
     );
-    assert!(matches!(
-        act("HELLO"),
-        Action::SwitchProtocol(Protocol::Resp3, _)
-    ));
-    assert!(matches!(
-        act("HELLO 2 AUTH a b"),
-        Action::Answer(Reply::Error(_))
-    ));
+    assert_matches!(act("HELLO"), Action::SwitchProtocol(Protocol::Resp3, _));
+    assert_matches!(act("HELLO 2 AUTH a b"), Action::Answer(Reply::Error(_)));
     assert_eq!(
         session.protocol,
         Protocol::Resp3,
@@ -362,14 +357,11 @@ fn exceeding_the_queue_limit_aborts_the_transaction() {
             .into_iter()
             .all(|it| it == Action::Answer(Reply::simple("QUEUED")))
     );
-    assert!(matches!(
-        answers.next(),
-        Some(Action::Answer(Reply::Error(_)))
-    ));
+    assert_matches!(answers.next(), Some(Action::Answer(Reply::Error(_))));
     drop(answers);
     assert_eq!(session.legacy.queue.as_ref().map(Queue::bytes), Some(0));
     let (_, aborted) = plan(&words("EXEC"), &mut session);
-    assert!(matches!(aborted, Action::Answer(Reply::Error(_))));
+    assert_matches!(aborted, Action::Answer(Reply::Error(_)));
 }
 
 #[test]
@@ -398,10 +390,10 @@ fn auth_behaves_like_redis_without_a_password() {
     let answers = dialogue(&["AUTH default x", "AUTH me x", "HELLO 3 AUTH me x", "AUTH x"]);
     assert_eq!(answers[..3], ["OK", wrong, wrong]);
     assert!(answers[3].starts_with("ERR AUTH <password> called without any password"));
-    assert!(matches!(
+    assert_matches!(
         act("HELLO 3 AUTH default x SETNAME me"),
         Action::SwitchProtocol(Protocol::Resp3, Reply::Map(_))
-    ));
+    );
 }
 
 #[test]
@@ -411,7 +403,7 @@ fn flushing_lock_scripts_needs_a_grant() {
         ..Session::default()
     };
     let (_, action) = plan(&[key("SCRIPT"), key("FLUSH")], &mut session);
-    assert!(matches!(action, Action::Answer(Reply::Error(text)) if text.starts_with(b"NOPERM")));
+    assert_matches!(action, Action::Answer(Reply::Error(text)) if text.starts_with(b"NOPERM"));
 }
 
 #[test]

@@ -163,6 +163,8 @@ fn abandon_series(view: &ReplicaView, term: Term) -> Option<Entry> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use tinykv_raft::{GroupId, LogIndex};
     use tinykv_replica::StoreId;
@@ -210,7 +212,7 @@ mod tests {
     #[test]
     fn a_region_with_a_majority_is_left_alone() {
         let views = [view(1, (2, 9), false), view(3, (2, 7), false)];
-        assert!(matches!(decide(&views), Decision::HasQuorum));
+        assert_matches!(decide(&views), Decision::HasQuorum);
     }
 
     #[test]
@@ -234,7 +236,7 @@ mod tests {
     fn an_uncommitted_removal_gives_no_majority() {
         let mut alone = view(1, (2, 9), false);
         alone.state.region.peers.truncate(1);
-        assert!(matches!(decide(&[alone]), Decision::Recover(it) if it.entries.is_empty()));
+        assert_matches!(decide(&[alone]), Decision::Recover(it) if it.entries.is_empty());
     }
 
     #[test]
@@ -244,7 +246,7 @@ mod tests {
         (child.id, child.start) = (GroupId(8), "m".into());
         child.epoch.version += 1;
         let decision = super::decide(&views, &[child], true);
-        assert!(matches!(decision, Decision::Blocked(why) if why.contains("region 8")));
+        assert_matches!(decision, Decision::Blocked(why) if why.contains("region 8"));
     }
 
     #[test]
@@ -253,6 +255,6 @@ mod tests {
         views[0].problem = Some("lost".to_owned());
         assert_eq!(continued(&views), (1, vec![2], 4));
         let blocked = decide(&views[..1]);
-        assert!(matches!(blocked, Decision::Blocked(why) if why == "lost"));
+        assert_matches!(blocked, Decision::Blocked(why) if why == "lost");
     }
 }

@@ -118,6 +118,7 @@ pub fn retryable_read_error(unanswered: &ViewError) -> Option<RegionError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::io;
 
     use tinykv_raft::{EntryId, PeerId, Term};
@@ -139,14 +140,8 @@ mod tests {
         assert_eq!(busy(BusyReason::LeaderNotReady), nobody);
         assert_eq!(busy(BusyReason::Transferring), nobody);
         assert_eq!(refusal_to_error(Refusal::ShuttingDown, &target), nobody);
-        assert!(matches!(
-            busy(BusyReason::Uncommitted),
-            RegionError::Busy { .. }
-        ));
-        assert!(matches!(
-            busy(BusyReason::Waiters),
-            RegionError::Busy { .. }
-        ));
+        assert_matches!(busy(BusyReason::Uncommitted), RegionError::Busy { .. });
+        assert_matches!(busy(BusyReason::Waiters), RegionError::Busy { .. });
     }
 
     #[test]
@@ -156,7 +151,7 @@ mod tests {
             let source = io::Error::from_raw_os_error(errno);
             retryable_read_error(&ViewError::Engine(LsmError::from(source)))
         };
-        assert!(matches!(unread(24), Some(RegionError::Busy { .. })));
+        assert_matches!(unread(24), Some(RegionError::Busy { .. }));
         assert_eq!(unread(5), None);
     }
 

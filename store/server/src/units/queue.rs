@@ -218,6 +218,8 @@ impl Queues {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures::FutureExt;
 
     use super::*;
@@ -274,8 +276,6 @@ mod tests {
         }
         assert!(!queues.refill(HOME, &mut Vec::new(), 1, late));
         let last = outcomes.pop().and_then(FutureExt::now_or_never);
-        assert!(
-            matches!(last, Some(Err(ServeError::Region(error))) if error == Overload::Backlog.into())
-        );
+        assert_matches!(last, Some(Err(ServeError::Region(error))) if error == Overload::Backlog.into());
     }
 }

@@ -1,5 +1,6 @@
 //! `BatchCommands`: every id is answered, by a call of the same number.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -315,5 +316,5 @@ async fn a_backlog_that_outlasts_its_callers(running: &Running) {
     assert!((16..1_000).contains(&served), "{served}");
     calls.send([(0, Some(get(running, 700)))]).await;
     let answer = calls.receive(1).await.remove(&0).flatten();
-    assert!(matches!(answer, Some(Answer::RawGet(it)) if it.value.len() == 1 << 20));
+    assert_matches!(answer, Some(Answer::RawGet(it)) if it.value.len() == 1 << 20);
 }

@@ -3,6 +3,7 @@
 //! The stores take turns on one thread. Each has a real shard, log, tree and directory, and messages pass
 //! through the codec. There are no sockets, and time is simulated, so every run does the same work.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
@@ -220,7 +221,7 @@ impl Store {
                 Effect::Write(batch) => drop(self.engine.write(batch).expect("applied")),
                 Effect::Persist(write) => log_write = Some(write),
                 Effect::Reply(_, outcome) => {
-                    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+                    assert_matches!(outcome, Outcome::Ok(_));
                     replies += 1;
                 }
                 Effect::ListCommits(commits) => network.list_commits(commits.as_slice()),

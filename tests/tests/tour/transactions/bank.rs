@@ -1,5 +1,7 @@
 //! Transfers between accounts in different regions must preserve the total balance.
 
+use std::assert_matches;
+
 use tinykv_client::{Bytes, Scan, Transaction, TransactionClient, TransactionError};
 use tokio::task::JoinSet;
 
@@ -119,7 +121,7 @@ fn one_of_two_conflicting_transactions_fails() {
         let again = client.begin().await?;
         again.insert("k050", "third");
         let refused = again.commit().await.expect_err("it exists");
-        assert!(matches!(refused, TransactionError::AlreadyExists { .. }));
+        assert_matches!(refused, TransactionError::AlreadyExists { .. });
         assert!(!refused.is_retryable());
         Ok(())
     });

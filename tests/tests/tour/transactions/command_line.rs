@@ -1,6 +1,7 @@
 //! Tests `tinykv-ctl txn`: atomic writes, reads of past versions, and resolving the locks of dead
 //! clients.
 
+use std::assert_matches;
 use std::process::{Command, Output};
 
 use tinykv_client::{Timestamp, TransactionError};
@@ -72,7 +73,7 @@ fn a_hold_pins_the_safe_point_and_future_timestamps_are_refused() {
         );
         assert_eq!(collect(now).await, Ok(now));
         let late = client.hold("late", Timestamp(held), crash::LIFE).await;
-        assert!(matches!(late, Err(TransactionError::TooOld)), "{late:?}");
+        assert_matches!(late, Err(TransactionError::TooOld));
         Ok(())
     });
 }

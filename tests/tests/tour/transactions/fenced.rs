@@ -1,5 +1,6 @@
 //! Fenced locks and elections.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -46,10 +47,10 @@ fn a_lock_passes_to_a_waiter_and_fences_its_former_holder() {
             tokio::join!(client.lock(KEY, lasting("second")), client.delete(KEY));
         let (second, ()) = (second?, broken?);
         assert!(second.token() > first.token());
-        assert!(matches!(
+        assert_matches!(
             first.write(WriteBatch::new().delete("k150")).await,
             Err(LockError::Lost { .. })
-        ));
+        );
         first.lost().await;
         first.release().await?;
         assert_eq!(client.get("k150").await?, Some("first".into()));
@@ -64,10 +65,10 @@ fn a_lock_passes_to_a_waiter_and_fences_its_former_holder() {
         drop(client.lock(KEY, lasting("cancelled")).now_or_never());
         client.lock(KEY, lasting("fourth")).await?.release().await?;
 
-        assert!(matches!(
+        assert_matches!(
             client.lock("k150", lasting("")).await,
             Err(LockError::NotALock { .. })
-        ));
+        );
         assert!(
             client
                 .lock(KEY, lasting("").ttl(Duration::from_secs(1)))

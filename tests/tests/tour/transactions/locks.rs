@@ -1,6 +1,7 @@
 //! Tests locking reads: they prevent write skew, writers wait instead of conflicting, and deadlocks
 //! are resolved.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -69,9 +70,6 @@ async fn deadlock(client: &TransactionClient) -> Result<(), TransactionError> {
     younger.get_for_update(key(103)).await?;
     let gives_up = async move { younger.get_for_update(key(3)).await };
     let (got, given_up) = tokio::join!(older.get_for_update(key(103)), gives_up);
-    assert!(
-        matches!(given_up, Err(TransactionError::Deadlock { .. })),
-        "{given_up:?}"
-    );
+    assert_matches!(given_up, Err(TransactionError::Deadlock { .. }));
     got.map(drop)
 }

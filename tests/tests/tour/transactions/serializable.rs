@@ -1,5 +1,6 @@
 //! Serializable transactions, and closures with their own errors.
 
+use std::assert_matches;
 use std::cell::Cell;
 
 use futures::future::try_join_all;
@@ -89,15 +90,15 @@ fn a_commit_fails_exactly_if_one_of_its_reads_has_changed() {
             let writer = client.serializable().begin_pessimistic().await?;
             writer.get("k050").await?;
             change("k050").await?;
-            assert!(matches!(
+            assert_matches!(
                 writer.get_for_update("k050").await,
                 Err(TransactionError::ReadConflict { .. })
-            ));
+            );
             writer.put("k100", "late");
-            assert!(matches!(
+            assert_matches!(
                 writer.commit().await,
                 Err(TransactionError::ReadConflict { .. })
-            ));
+            );
         }
         Ok(())
     });

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use tinykv_placement::problems::Probe;
 use tinykv_proto::placement::{
     OperatorStatus, OverviewResponse, RegionStatus, Settings, StoreStatus,
@@ -137,11 +139,11 @@ fn failing_compactions_are_a_problem_while_the_store_reports_them() {
     let mut stores: Vec<StoreStatus> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     stores[0].maintenance_failure = "permission denied".to_owned();
     let problems = Overview::of(&answer(stores.clone(), 6, 6)).problems;
-    assert!(matches!(&problems[..], [one] if one.ends_with("permission denied")));
+    assert_matches!(&problems[..], [one] if one.ends_with("permission denied"));
 
     stores[0].state = "disconnected".to_owned();
     let problems = Overview::of(&answer(stores, 6, 6)).problems;
-    assert!(matches!(&problems[..], [one] if one.contains("is disconnected")));
+    assert_matches!(&problems[..], [one] if one.contains("is disconnected"));
 }
 
 #[test]
@@ -169,10 +171,8 @@ fn damage_and_failing_tasks_are_problems_and_past_damage_is_a_note() {
             "7.sst",
         ),
     ] {
-        assert!(
-            matches!(&overview.problems[..], [one] if one.contains(text)),
-            "{text}"
-        );
+        assert_matches!(&overview.problems[..], [one] if one.contains(text),
+            "{text}");
         assert!(overview.is_started, "a playground must still start");
     }
     let repaired = with(|it| {

@@ -1,5 +1,6 @@
 //! Blocks, filters, footers and whole tables, round trip and on garbage.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -308,7 +309,7 @@ fn a_prefix_filter_matches_all_versions_of_a_key() {
         let found = PointReader::new(table.clone(), ReadPolicy::Read)
             .get(user, &seek)
             .expect("get");
-        assert!(matches!(found, Lookup::Found(_)), "{user:?}");
+        assert_matches!(found, Lookup::Found(_), "{user:?}");
     }
     for number in 0..100 {
         let name = format!("v{number:03}");
@@ -388,6 +389,6 @@ fn opening_a_random_file_reports_corruption() {
         let file = env.create(&path).expect("create");
         file.write_at(&bytes, 0).expect("write");
         let error = Table::open(&env, source(&path, None), &cache).expect_err("garbage");
-        assert!(matches!(error, LsmError::Corruption { .. }), "{error}");
+        assert_matches!(error, LsmError::Corruption { .. }, "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Edits and the MANIFEST, round trip and on garbage.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -106,7 +107,7 @@ fn a_missing_current_file_is_not_mistaken_for_an_empty_tree() {
     assert!(recover(&env, dir).expect("fresh").is_none());
     manifest.append(&edit(1)).expect("append");
     let error = recover(&env, dir).expect_err("CURRENT is gone");
-    assert!(matches!(error, LsmError::Corruption { .. }), "{error}");
+    assert_matches!(error, LsmError::Corruption { .. }, "{error}");
 }
 
 /// After a crash there is all that was acknowledged, and nothing else but the edit that failed last.

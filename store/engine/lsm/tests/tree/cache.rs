@@ -1,5 +1,6 @@
 //! The block cache is bounded, a scan does not empty it, and a flush puts there what was being read.
 
+use std::assert_matches;
 use std::path::Path;
 
 use tinykv_env::{Prng, SimEnv};
@@ -164,7 +165,7 @@ fn keys_that_were_read_stay_in_memory_through_a_flush() {
     let snapshot = flushed_after_reads(&read).snapshot();
     let cached = |number| snapshot.get_cached(key(number).as_bytes()).expect("get");
     for number in read {
-        assert!(matches!(cached(number), Cached::Found(_)), "{number}");
+        assert_matches!(cached(number), Cached::Found(_), "{number}");
     }
     assert_eq!(cached(KEYS / 2), Cached::NeedsRead);
 }

@@ -4,6 +4,7 @@
 //! the file. In tables, CURRENT and the synced part of the MANIFEST every byte is covered, so a
 //! changed byte must also be found.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -384,7 +385,7 @@ fn a_newer_format_is_refused_with_a_specific_error() {
         replace(&env, &path, &bytes);
         let before = files(&env);
         let check = |error: &LsmError| {
-            assert!(matches!(error, LsmError::NewerFormat { .. }), "{error}");
+            assert_matches!(error, LsmError::NewerFormat { .. }, "{error}");
             let name = path.display().to_string();
             assert!(error.to_string().contains(&name), "{error}");
         };

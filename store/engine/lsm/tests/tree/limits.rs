@@ -1,5 +1,6 @@
 //! Options that contradict each other: one sentence that names the option, and nothing touched.
 
+use std::assert_matches;
 use std::path::Path;
 
 use tinykv_env::{Env, SimEnv};
@@ -37,7 +38,7 @@ fn the_error_for_contradictory_options_names_the_option() {
         let mut options = LsmOptions::default();
         spoil(&mut options);
         let error = Lsm::open(env.shared(), dir, options).expect_err(name);
-        assert!(matches!(error, LsmError::InvalidOptions { .. }), "{error}");
+        assert_matches!(error, LsmError::InvalidOptions { .. }, "{error}");
         assert!(error.to_string().contains(name), "{error}");
         assert!(!env.exists(dir).expect("exists"), "{name}");
     }

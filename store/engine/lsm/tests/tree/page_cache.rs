@@ -1,5 +1,6 @@
 //! Lookups that read from the operating system's cache, but do not wait for a disk.
 
+use std::assert_matches;
 use std::path::Path;
 
 use tinykv_env::{Call, Env, Fault, Prng, SimEnv, SystemError};
@@ -90,5 +91,5 @@ fn a_block_from_the_page_cache_is_verified() {
     let path = Path::new(DIR).join(&table.expect("a table").name);
     env.flip(&path, 100, 1).expect("flip");
     let error = insist(&lsm, 0).expect_err("damaged");
-    assert!(matches!(error, LsmError::Corruption { .. }), "{error}");
+    assert_matches!(error, LsmError::Corruption { .. }, "{error}");
 }

@@ -1,6 +1,7 @@
 //! Flushes that are forced leave many small tables in level 0: they are merged with each other, and
 //! what they delete stays deleted.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use tinykv_env::{Prng, SimEnv};
@@ -79,7 +80,7 @@ fn small_tables_cause_no_pressure_during_a_large_compaction() {
         flushed(&lsm, large);
     }
     let down = lsm.plan().expect("level 0 is due");
-    assert!(matches!(down.kind(), JobKind::Compaction { from: 0, to } if to > 0));
+    assert_matches!(down.kind(), JobKind::Compaction { from: 0, to } if to > 0);
     // Claimed, and not run before a hundred more have come.
     for number in 0..100 {
         flushed(&lsm, |batch| batch.put(format!("b{number:03}"), "small"));

@@ -1,5 +1,6 @@
 //! On a full disk no compaction begins that does not fit, and deleting leads out of it.
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -59,7 +60,7 @@ fn a_compaction_waits_until_a_step_of_it_fits() {
     assert!(look > Duration::ZERO && look <= Duration::from_secs(1));
     leave(&env, 50 << 10);
     let job = lsm.plan().expect("one table fits");
-    assert!(matches!(job.kind(), JobKind::Compaction { from: 0, .. }));
+    assert_matches!(job.kind(), JobKind::Compaction { from: 0, .. });
     job.run().expect("compaction");
     assert_eq!(lsm.statistics().levels[0].files, 3);
     assert!(!lsm.waits_for_space());

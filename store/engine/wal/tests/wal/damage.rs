@@ -1,6 +1,7 @@
 //! Damage to files at rest is distinguished from a torn tail by the watermarks, and is recorded
 //! permanently (D5, D6).
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -320,7 +321,7 @@ fn a_log_without_its_identity_file_is_not_mistaken_for_a_new_log() {
     env.remove_file(&identity).expect("remove");
     env.sync_dir(Path::new(DIR)).expect("sync");
     let error = open(&env, &life).expect_err("half a log");
-    assert!(matches!(error, WalError::Unusable { .. }), "{error}");
+    assert_matches!(error, WalError::Unusable { .. }, "{error}");
     assert!(error.to_string().contains("identity is missing"), "{error}");
     assert!(!segment_files(&env).is_empty(), "nothing was removed");
 

@@ -1,6 +1,7 @@
 //! Injects every operating system error at every call. No acknowledged data is lost, no marker of a
 //! failed sync is left, and the writer continues once the error clears (D4, D8).
 
+use std::assert_matches;
 use std::path::Path;
 
 use tinykv_env::{Call, CrashMode, Env, Fault, SystemError};
@@ -123,8 +124,8 @@ fn the_failure_of_a_detached_sync_is_fatal() {
     let mut sync = wal.begin_sync().expect("begun");
     life.env.fail_sync_at(life.env.sync_count() + 1);
     sync.run();
-    assert!(matches!(wal.sync(), Err(WalError::Failed(_))));
-    assert!(matches!(wal.end_sync(sync), Err(WalError::Failed(_))));
+    assert_matches!(wal.sync(), Err(WalError::Failed(_)));
+    assert_matches!(wal.end_sync(sync), Err(WalError::Failed(_)));
     let marker = Path::new(DIR).join("FSYNC_FAILED");
     assert!(life.env.exists(&marker).expect("exists"));
 }

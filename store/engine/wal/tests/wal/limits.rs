@@ -1,6 +1,7 @@
 //! Full disks, failed syncs, full logs, bad options: one typed answer each, and nothing half done
 //! (D4, D8).
 
+use std::assert_matches;
 use std::path::Path;
 use std::time::Duration;
 
@@ -114,7 +115,7 @@ fn a_failed_sync_is_fatal_and_marks_the_directory() {
             }
         }
         let Some(error) = failed else { continue };
-        assert!(matches!(error, WalError::Failed(_)), "sync {n}: {error}");
+        assert_matches!(error, WalError::Failed(_), "sync {n}: {error}");
         assert!(wal.is_failed());
         for result in [
             wal.append(&birth(GroupId(3))).map(|_| ()),
@@ -122,7 +123,7 @@ fn a_failed_sync_is_fatal_and_marks_the_directory() {
             wal.maintain().map(|_| ()),
         ] {
             let again = result.expect_err("the writer refuses everything");
-            assert!(matches!(again, WalError::Failed(_)), "{again}");
+            assert_matches!(again, WalError::Failed(_), "{again}");
         }
         drop(wal);
         life.env.crash(CrashMode::DropUnsynced);
@@ -208,7 +209,7 @@ fn a_full_disk_is_reported_before_writing_and_is_recoverable() {
         }
     };
     wal.sync().expect("what was reserved is there");
-    assert!(matches!(full, WalError::DiskFull(_)), "{full}");
+    assert_matches!(full, WalError::DiskFull(_), "{full}");
     assert!(index > 20, "the reserved segment was used: {index}");
     assert!(
         wal.maintain()
@@ -247,7 +248,7 @@ fn a_full_log_accepts_the_end_of_an_installation() {
         wal.append(&batch).expect("append");
     }
     let full = (1..1_000).find_map(|index| wal.append(&entries(GROUP, index, 1, 3000)).err());
-    assert!(matches!(full, Some(WalError::Full { .. })), "{full:?}");
+    assert_matches!(full, Some(WalError::Full { .. }));
 
     // The record is larger than the refused entry.
     let installed = Record::Installed {
@@ -291,7 +292,7 @@ fn a_full_log_is_freed_by_a_truncation() {
         .reader()
         .entries(GROUP, LogIndex(1), LogIndex(2), 100)
         .expect_err("cut off");
-    assert!(matches!(error, ReadError::Truncated { .. }), "{error}");
+    assert_matches!(error, ReadError::Truncated { .. }, "{error}");
 }
 
 #[test]
@@ -515,7 +516,7 @@ fn invalid_options_are_refused_with_an_explanation() {
     ];
     for (options, name) in cases {
         let error = Wal::open(life.env.shared(), Path::new(DIR), options).expect_err("refused");
-        assert!(matches!(error, WalError::InvalidOptions(_)));
+        assert_matches!(error, WalError::InvalidOptions(_));
         assert!(error.to_string().contains(name), "{error}");
     }
     assert!(!life.env.exists(Path::new(DIR)).expect("exists"));

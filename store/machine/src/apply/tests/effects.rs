@@ -1,5 +1,7 @@
 //! Effects, staged intents, and raw commands on collections.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tinykv_command::draft::{DraftChange, Publication};
 use tinykv_command::effects::{
@@ -233,7 +235,7 @@ fn staged_pages_are_written_in_parts_despite_late_duplicates() {
     };
     for finished in [0, 0, 1] {
         let other = single.operate(Operation::Effects(Box::new(creation(2))));
-        assert!(matches!(other, Reply::Blocked(_)), "{other:?}");
+        assert_matches!(other, Reply::Blocked(_));
         assert_eq!(single.locking(&finish), Answer::Served(finished));
         assert_eq!(single.locking(&stage(1)), Answer::LockLost);
         single.locking(&prepare);

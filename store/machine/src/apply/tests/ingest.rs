@@ -1,5 +1,7 @@
 //! Tables in log entries.
 
+use std::assert_matches;
+
 use tinykv_lsm::{LsmOptions, TableImage};
 
 use super::locking::life;
@@ -67,7 +69,7 @@ fn a_table_must_fit_in_one_engine_range_of_the_region() {
         Operation::Ingest(vec!["no table".into()]),
     ] {
         let outcome = Single::open().outcome(&command(operation));
-        assert!(matches!(outcome, Outcome::DefinitelyNot(_)), "{outcome:?}");
+        assert_matches!(outcome, Outcome::DefinitelyNot(_));
     }
 }
 

@@ -1,5 +1,7 @@
 //! Locks on raw keys: what they keep out, and what late copies of commands can do.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tinykv_command::Shorthand;
 use tinykv_command::locking::{
@@ -70,7 +72,7 @@ fn a_locked_key_blocks_writes_until_finish_and_retries_are_idempotent() {
         let answer = single.locking(&command);
         assert_eq!(Answer::decode(&answer.encode()).as_ref(), Ok(&answer));
         assert_eq!(single.locking(&command), answer);
-        assert!(matches!(single.add_one(), Reply::Blocked(_)));
+        assert_matches!(single.add_one(), Reply::Blocked(_));
     }
     assert_eq!(single.locking(&finish), Answer::Served(1));
     assert_eq!(single.add_one(), Reply::Sum(11));

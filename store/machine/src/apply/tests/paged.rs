@@ -1,5 +1,6 @@
 //! Raw commands, reads and journals see paged strings as whole values.
 
+use std::assert_matches;
 use std::num::NonZeroU32;
 
 use tinykv_command::effects::{self, Generation, KeyChange, PageChange, Verdict};
@@ -227,7 +228,7 @@ fn a_watcher_never_sees_a_head_or_a_half_written_string() {
         }],
     ));
     single.locking(&finish);
-    assert!(matches!(single.with_view(list), Err(ViewError::Blocked(_))));
+    assert_matches!(single.with_view(list), Err(ViewError::Blocked(_)));
     single.locking(&finish);
     assert_eq!(single.with_view(list).expect("it is readable"), "abCDEF");
     let changes = single.feed(cursor).expect("the cursor is valid").concat();

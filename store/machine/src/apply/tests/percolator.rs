@@ -1,6 +1,8 @@
 //! Percolator commands as the driver applies them. Their decision logic is tested in
 //! `tinykv-transaction`.
 
+use std::assert_matches;
+
 use tinykv_keys::engine;
 use tinykv_transaction::answer::Answer;
 use tinykv_transaction::command::{Action, Check, Mutation, Prewrite};
@@ -53,10 +55,7 @@ pub(super) fn prewrite(start: u64, chosen: u64, keys: &[&'static str]) -> Percol
 fn commit_turns_locks_into_versions() {
     let mut single = Single::open();
     let locked = percolate(&mut single, prewrite(10, 0, &["c", "d"]));
-    assert!(
-        matches!(locked, Ok(Answer::Prewritten { .. })),
-        "{locked:?}"
-    );
+    assert_matches!(locked, Ok(Answer::Prewritten { .. }));
     let refused = percolate(&mut single, prewrite(11, 0, &["d", "e", "c"]));
     assert_eq!(refused, Err(2), "both locks are told");
     let commit = Percolator::Commit {

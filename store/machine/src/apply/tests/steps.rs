@@ -1,5 +1,6 @@
 //! Transactions: each step sees what the earlier ones did, and all count or none.
 
+use std::assert_matches;
 use std::cmp::Ordering;
 
 use tinykv_command::steps::{
@@ -113,16 +114,13 @@ fn no_step_runs_if_an_expected_value_differs() {
         assert_eq!(single.look(b"l"), None);
     }
     let met = vec![expected("v", 15), absent(b"l")];
-    assert!(matches!(
-        single.transact(11, met, change()),
-        StepsOutcome::Done(_)
-    ));
+    assert_matches!(single.transact(11, met, change()), StepsOutcome::Done(_));
     // An expired value counts as absent.
     let change = vec![step(b"l", Change::Remove)];
-    assert!(matches!(
+    assert_matches!(
         single.transact(15, vec![absent(b"k")], change),
         StepsOutcome::Done(_)
-    ));
+    );
     assert_eq!(single.look(b"l"), None);
 }
 

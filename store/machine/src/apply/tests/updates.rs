@@ -1,5 +1,7 @@
 //! The edges of updates: the moment of expiry, the ends of the numbers, the longest value.
 
+use std::assert_matches;
+
 use tinykv_command::{Conflict, Expiry};
 use tinykv_keys::VALUE_BYTES_MAX;
 
@@ -224,11 +226,9 @@ fn updates_outside_the_region_are_refused() {
             operation,
         };
         let outcome = single.outcome(&command);
-        assert!(
-            matches!(
-                outcome,
-                Outcome::DefinitelyNot(Refusal::KeyNotInRegion { .. })
-            ),
+        assert_matches!(
+            outcome,
+            Outcome::DefinitelyNot(Refusal::KeyNotInRegion { .. }),
             "{command:?} ended as {outcome:?}"
         );
     }

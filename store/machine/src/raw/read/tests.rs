@@ -1,5 +1,6 @@
 //! Reads of a real tree against a map.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -220,10 +221,7 @@ fn a_read_fails_until_region_time_confirms_an_expiry() {
     values.insert(b"k".to_vec(), (b"v".to_vec(), Some(80)));
     let tree = Tree::new(region(b"", b""), 50, &values);
     let behind = tree.view(ReadTier::Disk, |view| view.get(Space::Plain, b"k"));
-    assert!(
-        matches!(behind, Err(ViewError::TimeBehind(NOW))),
-        "{behind:?}"
-    );
+    assert_matches!(behind, Err(ViewError::TimeBehind(NOW)));
     let moved = Tree::new(region(b"", b""), 80, &values);
     let gone = moved.view(ReadTier::Disk, |view| view.get(Space::Plain, b"k"));
     assert_eq!(gone.expect("decided"), None);

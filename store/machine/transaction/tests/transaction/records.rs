@@ -1,5 +1,7 @@
 //! Records as bytes.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -181,7 +183,7 @@ fn decode_errors_identify_newer_formats_and_corruption() {
 #[test]
 fn long_values_are_stored_outside_their_records() {
     let split = |len: usize| Value::split(&Bytes::from(vec![b'x'; len]));
-    assert!(matches!(split(INLINE_BYTES_MAX), (Value::Inline(_), None)));
+    assert_matches!(split(INLINE_BYTES_MAX), (Value::Inline(_), None));
     let (value, body) = split(INLINE_BYTES_MAX + 1);
     assert_eq!(value, Value::Body { len: 4097 });
     assert_eq!(body.map(|body| body.len()), Some(4097));

@@ -1,5 +1,6 @@
 //! Splits in situations that are built step by step: one store, with crashes at critical points.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -167,10 +168,7 @@ impl Lone {
     fn append(&mut self, group: GroupId, epoch: RegionEpoch, key: &str, n: u32) {
         let waiter = self.ask_append(group, epoch, key, n);
         let ending = self.ending(waiter);
-        assert!(
-            matches!(ending, Outcome::Ok(Answer::Applied { .. })),
-            "{ending:?}"
-        );
+        assert_matches!(ending, Outcome::Ok(Answer::Applied { .. }));
     }
 
     /// Keys on both sides have a value, then the group is split between them.
@@ -181,10 +179,7 @@ impl Lone {
         }
         let waiter = lone.ask_split(RegionEpoch::FIRST, "m");
         let ending = lone.ending(waiter);
-        assert!(
-            matches!(ending, Outcome::Ok(Answer::Split(_))),
-            "{ending:?}"
-        );
+        assert_matches!(ending, Outcome::Ok(Answer::Split(_)));
         lone.until("the child leads", |lone| lone.leads(CHILD));
         lone
     }
@@ -235,10 +230,7 @@ fn stale_epoch_refused_at_apply() {
     let again = lone.ask_split(RegionEpoch::FIRST, "c");
     let ending = lone.ending(again);
     let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { reason, .. } if *reason == BusyReason::Splitting);
-    assert!(
-        matches!(&ending, Outcome::DefinitelyNot(refusal) if is_busy(refusal)),
-        "{ending:?}"
-    );
+    assert_matches!(&ending, Outcome::DefinitelyNot(refusal) if is_busy(refusal));
     let ending = lone.ending(split);
     let Outcome::Ok(Answer::Split(parts)) = ending else {
         panic!("{ending:?}");
@@ -279,10 +271,7 @@ fn child_waits_for_its_parent_after_a_restart() {
     for waiter in [refused, waiter] {
         let ending = lone.ending(waiter);
         let is_out = |refusal: &Refusal| matches!(refusal, Refusal::Busy { reason, .. } if *reason == BusyReason::NotInService);
-        assert!(
-            matches!(&ending, Outcome::DefinitelyNot(refusal) if is_out(refusal)),
-            "{ending:?}"
-        );
+        assert_matches!(&ending, Outcome::DefinitelyNot(refusal) if is_out(refusal));
     }
     lone.until("both lead again", |lone| {
         lone.leads(CHILD) && lone.leads(PARENT)
@@ -391,10 +380,7 @@ fn a_removed_parent_applies_all_splits_that_children_wait_for() {
     let second_child = GroupId(3);
     let waiter = lone.ask_split_into(second_child, SECOND, "f");
     let ending = lone.ending(waiter);
-    assert!(
-        matches!(ending, Outcome::Ok(Answer::Split(_))),
-        "{ending:?}"
-    );
+    assert_matches!(ending, Outcome::Ok(Answer::Split(_)));
     lone.restart();
     assert_eq!(lone.store.children_waited, 2);
     let (group, peer) = (PARENT, PeerId(1));
@@ -418,7 +404,7 @@ fn a_consistency_check_covers_exactly_the_preceding_entries() {
     let after = lone.ask_append(PARENT, RegionEpoch::FIRST, "c", 3);
     for waiter in [before, checked, after] {
         let ending = lone.ending(waiter);
-        assert!(matches!(ending, Outcome::Ok(_)), "{ending:?}");
+        assert_matches!(ending, Outcome::Ok(_));
     }
     let Checked { check: seen, data } = lone.store.checks.pop().expect("one check");
     let keys = data.iter().map(|(key, _)| key.as_ref());
@@ -426,12 +412,9 @@ fn a_consistency_check_covers_exactly_the_preceding_entries() {
     assert_eq!((seen.id, keys), (77, vec![&b"da"[..], b"db"]));
     let stale = lone.ask_check(SECOND, 78);
     let ending = lone.ending(stale);
-    assert!(
-        matches!(
-            ending,
-            Outcome::DefinitelyNot(Refusal::EpochNotMatch { .. })
-        ),
-        "{ending:?}"
+    assert_matches!(
+        ending,
+        Outcome::DefinitelyNot(Refusal::EpochNotMatch { .. })
     );
     assert!(lone.store.checks.is_empty());
 }
@@ -442,7 +425,7 @@ fn a_replayed_consistency_check_has_the_same_result() {
     lone.append(PARENT, RegionEpoch::FIRST, "a", 1);
     let waiter = lone.ask_check(RegionEpoch::FIRST, 77);
     let ending = lone.ending(waiter);
-    assert!(matches!(ending, Outcome::Ok(_)), "{ending:?}");
+    assert_matches!(ending, Outcome::Ok(_));
     lone.append(PARENT, RegionEpoch::FIRST, "b", 2);
     lone.restart();
     lone.until("the group leads", |lone| lone.leads(PARENT));

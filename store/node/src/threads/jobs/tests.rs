@@ -1,5 +1,6 @@
 //! Jobs on a machine that lacks space, descriptors or memory.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use tinykv_engine::EngineOptions;
@@ -284,14 +285,12 @@ async fn data_of_a_removed_replica_waits_for_space_to_be_dropped() {
     bench.env.set_capacity(None);
     bench.jobs.pool.resume_all();
     let heard = bench.heard().await;
-    assert!(
-        matches!(
-            heard[..],
-            [Event::Destroyed {
-                group: GROUP,
-                peer: PEER
-            }]
-        ),
+    assert_matches!(
+        heard[..],
+        [Event::Destroyed {
+            group: GROUP,
+            peer: PEER
+        }],
         "{heard:?}"
     );
     assert_eq!(bench.value(b"r1"), None);
@@ -308,10 +307,7 @@ async fn an_unreadable_snapshot_is_eventually_abandoned() {
         bench.jobs.pool.resume_all();
     }
     let outcome = outcome(&bench.heard().await);
-    assert!(
-        matches!(outcome, Some(Err(InstallError::Damaged(_)))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Some(Err(InstallError::Damaged(_))));
     bench.end().await;
 }
 

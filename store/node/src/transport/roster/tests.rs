@@ -1,5 +1,7 @@
 //! Tests of which hellos are admitted and which are rejected.
 
+use std::assert_matches;
+
 use tinykv_process::identity::Role;
 
 use super::*;
@@ -58,7 +60,7 @@ fn only_the_right_store_of_the_right_cluster_is_admitted() {
         assert!(refused.is_err(), "{hello:?} was let in");
     }
     let admitted = StoreRegistry::default().admit(&HERE, &hello(), Some(&registered(0xb, 5)));
-    assert!(matches!(admitted, Ok(HelloOutcome::Known(_))));
+    assert_matches!(admitted, Ok(HelloOutcome::Known(_)));
 }
 
 #[test]
@@ -142,15 +144,12 @@ fn known(start_number: u64, process: u64) -> Destination {
 fn a_copy_of_the_registered_directory_is_refused() {
     let (roster, known) = (StoreRegistry::default(), known(6, 60));
     let admit = |starts: &[(u64, u64)]| roster.admit(&HERE, &hello_of(starts), Some(&known));
-    assert!(matches!(
-        admit(&[(5, 50), (6, 60)]),
-        Ok(HelloOutcome::Known(_))
-    ));
+    assert_matches!(admit(&[(5, 50), (6, 60)]), Ok(HelloOutcome::Known(_)));
     for copy in [&[(5, 50), (6, 61)][..], &[(5, 50), (6, 61), (7, 71)]] {
         assert!(admit(copy).is_err(), "{copy:?}");
     }
     let next = admit(&[(6, 60), (7, 70)]);
-    assert!(matches!(next, Ok(HelloOutcome::Restarted(_))));
+    assert_matches!(next, Ok(HelloOutcome::Restarted(_)));
 }
 
 #[test]
@@ -166,7 +165,7 @@ fn the_registered_store_supersedes_a_copy_admitted_earlier() {
         assert!(roster.admit(&HERE, refused, None).is_err(), "{refused:?}");
     }
     let admitted = roster.admit(&HERE, &rightful, Some(&known(6, 60)));
-    assert!(matches!(admitted, Ok(HelloOutcome::Restarted(_))));
+    assert_matches!(admitted, Ok(HelloOutcome::Restarted(_)));
     assert!(!copied.is_current());
 }
 

@@ -1,5 +1,7 @@
 //! Random input for the codecs and patterns. `TINYKV_LUA_SEEDS` sets the number of seeds.
 
+use std::assert_matches;
+
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::Stop;
 
@@ -103,8 +105,9 @@ fn every_function_survives_extreme_arguments() {
             ..Mock::new(2_000_000)
         }
         .run(&scripts, text);
-        assert!(
-            matches!(result, Ok(Reply::Null) | Err(Stop::Exceeded(_))),
+        assert_matches!(
+            result,
+            Ok(Reply::Null) | Err(Stop::Exceeded(_)),
             "seed {seed}: {result:?}"
         );
     }

@@ -1,5 +1,7 @@
 //! The caches of texts and interpreters.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use tinykv_types::reply::Reply;
 use tinykv_types::script::{Interpreter, Invocation};
@@ -90,7 +92,7 @@ fn reply_and_work_do_not_depend_on_earlier_runs() {
         (host.run(&scripts, text), host.work)
     };
     let first = run(1, u64::MAX);
-    assert!(matches!(first.0, Ok(Reply::Array(_))), "{first:?}");
+    assert_matches!(first.0, Ok(Reply::Array(_)), "{first:?}");
     assert_ne!(run(2, u64::MAX).0, first.0);
     std::thread::scope(|scope| {
         for share in [2, 7, 1_000] {

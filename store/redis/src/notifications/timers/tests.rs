@@ -1,5 +1,6 @@
 //! Compares the timers with a model whose feed, pages and reads all arrive late.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 
 use super::*;
@@ -194,7 +195,7 @@ fn dropped_timers_are_listed_again_or_reported_as_lost() {
         worlds.inspect(|world| assert!(world.listings > 1)).count()
     };
     let counts = [2, 10, 20].map(complete);
-    assert!(matches!(counts, [0, 1..100, 90..=100]), "{counts:?}");
+    assert_matches!(counts, [0, 1..100, 90..=100]);
 }
 
 #[test]

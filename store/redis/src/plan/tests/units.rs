@@ -1,5 +1,6 @@
 //! Tests the planning of commands from cluster version 6 on.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::words;
@@ -41,10 +42,8 @@ fn calls(lines: &str) -> Vec<Call> {
 #[track_caller]
 fn assert_last_error(lines: &str, session: Session, beginning: &str) {
     let last = actions(lines, session).pop();
-    assert!(
-        matches!(&last, Some(Action::Answer(Reply::Error(it))) if it.starts_with(beginning.as_bytes())),
-        "{lines}: {last:?}"
-    );
+    assert_matches!(&last, Some(Action::Answer(Reply::Error(it))) if it.starts_with(beginning.as_bytes()),
+        "{lines}: {last:?}");
 }
 
 #[test]
@@ -161,7 +160,7 @@ fn commands_that_older_leaders_lack_need_their_cluster_version() {
         "ERR unknown command 'pfadd': this needs cluster version 7",
     );
     assert_last_error("multi; incr a; pfadd b c; exec", old(), "EXECABORT");
-    assert!(matches!(actions("sadd a b", old())[0], Action::Call(_)));
+    assert_matches!(actions("sadd a b", old())[0], Action::Call(_));
 }
 
 #[test]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use bytes::Bytes;
@@ -88,7 +90,7 @@ fn every_type_round_trips_despite_duplicate_chunks() {
             );
         }
         let dump = ask(&mut copy, |_| Request::Dump { offset: 0 }, &chunks[0]);
-        assert!(matches!(dump, Ok(Answer::Chunk(all)) if all.clone().split() == chunks));
+        assert_matches!(dump, Ok(Answer::Chunk(all)) if all.clone().split() == chunks);
     }
 }
 

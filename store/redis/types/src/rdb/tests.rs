@@ -1,5 +1,6 @@
 //! Each sample is the file that a server saved after `redis-cli < samples/commands.txt`.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -222,21 +223,18 @@ fn a_stream_keeps_entries_of_every_length_and_id() {
 #[test]
 fn cut_and_foreign_input_is_refused() {
     for len in 0..SAMPLES[3].len() {
-        assert!(
-            matches!(events(&SAMPLES[3][..len]), Err(Error::Truncated)),
-            "{len}"
-        );
+        assert_matches!(events(&SAMPLES[3][..len]), Err(Error::Truncated), "{len}");
     }
-    assert!(matches!(events(b"REDIS0099"), Err(Error::Version(99))));
-    assert!(matches!(events(b"VALKEY090"), Err(Error::Version(90))));
-    assert!(matches!(
+    assert_matches!(events(b"REDIS0099"), Err(Error::Version(99)));
+    assert_matches!(events(b"VALKEY090"), Err(Error::Version(90)));
+    assert_matches!(
         decode(&payload::seal(vec![0, 0], 99)),
         Err(Error::Version(99))
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         decode(&payload::encode_string(b"a")[2..]),
         Err(Error::Checksum)
-    ));
+    );
 }
 
 #[test]
@@ -248,16 +246,13 @@ fn later_versions_are_read_up_to_an_unknown_record() {
         assert_eq!(file(header, b"").expect("valid").len(), 2);
     }
     let metadata = b"\xf3\x01name\x02\x07\0";
-    assert!(matches!(
+    assert_matches!(
         file(b"REDIS0013", metadata).expect("valid")[..],
         [Event::ModuleData(_), _, _]
-    ));
+    );
     // Valkey has its own meanings for these tags.
     for record in [&metadata[..], b"\x1c\x01k\0\0"] {
-        assert!(matches!(
-            file(b"VALKEY081", record),
-            Err(Error::UnknownType { .. })
-        ));
+        assert_matches!(file(b"VALKEY081", record), Err(Error::UnknownType { .. }));
     }
     let error = file(b"REDIS0015", b"\xf2").expect_err("unknown");
     assert!(error.to_string().ends_with("type 242 (hash templates)"));

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::iter::from_fn;
 
@@ -56,7 +57,7 @@ fn a_large_command_runs_alone_while_memory_is_low() {
     assert!((&mut waiting).now_or_never().is_none());
     assert!(admit(&admission, 100).is_err(), "it may not overtake");
     admission.memory.record_resident(BUDGET / 2);
-    assert!(matches!(waiting.now_or_never(), Some(Ok(_))));
+    assert_matches!(waiting.now_or_never(), Some(Ok(_)));
 
     let (mut registry, mut page) = (Default::default(), String::new());
     admission.memory.register(&mut registry);

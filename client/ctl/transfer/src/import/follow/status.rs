@@ -167,6 +167,8 @@ impl Status {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Returns the state after rounds 300 ms apart, in which `w` is a write, `s` a stale key and `e` the request.
@@ -190,8 +192,9 @@ mod tests {
         assert_eq!(after("w - - e"), Ok(State::Complete));
         assert_eq!(after("w wse e e"), Ok(State::Complete));
         for early in ["e", "- - we", "- - we e", "w se se se"] {
-            assert!(
-                matches!(after(early), Ok(State::Following | State::CatchingUp)),
+            assert_matches!(
+                after(early),
+                Ok(State::Following | State::CatchingUp),
                 "{early}"
             );
         }

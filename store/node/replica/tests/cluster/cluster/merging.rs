@@ -1,5 +1,6 @@
 //! Merges: the replies to clients, and the outcome of a merge that is disturbed at any point.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -326,7 +327,7 @@ fn invalid_merges_are_refused_with_a_reason() {
     }
     let outdated = changed(&|epoch, _| epoch.conf_ver += 1);
     let refusal = refused(&mut cluster, outdated);
-    assert!(matches!(refusal, Refusal::EpochNotMatch { .. }));
+    assert_matches!(refusal, Refusal::EpochNotMatch { .. });
     let before = cluster.region_of(LEFT);
     cluster.run_for(500);
     assert_eq!(cluster.region_of(LEFT), before, "nothing has happened");

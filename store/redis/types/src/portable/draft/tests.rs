@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
@@ -145,7 +146,7 @@ fn every_type_appears_whole_despite_clients_and_repeated_chunks() {
         run(&mut original, then);
         let all = chunks(&original);
         for (chunk, client) in all.iter().zip(["SET k string", "DEL k; SADD k client"]) {
-            assert!(matches!(region.send(chunk), Ok(Answer::Building(_))));
+            assert_matches!(region.send(chunk), Ok(Answer::Building(_)));
             run(&mut region.memory, client);
             region.pass_time(LIFETIME_MS - 2);
         }

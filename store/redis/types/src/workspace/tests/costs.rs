@@ -1,5 +1,7 @@
 //! The records, work and memory that commands need.
 
+use std::assert_matches;
+
 use tinykv_keys::VALUE_BYTES_MAX;
 
 use super::*;
@@ -39,7 +41,7 @@ fn record_reads_grow_slowly_with_collection_size() {
             store.fill(add, element, count);
             assert!(store.say(read).ends_with("500"));
             let (reads, _) = records(&mut store, read);
-            assert!(matches!(records(&mut store, "DEL k"), (1, ..=17)));
+            assert_matches!(records(&mut store, "DEL k"), (1, ..=17));
             reads
         });
         assert!(many <= 3 * few, "{read}: {few} and {many}");

@@ -1,5 +1,7 @@
 //! Damaged records and extreme arguments. `TINYKV_TYPES_MUTATIONS` sets the number of cases.
 
+use std::assert_matches;
+
 use super::*;
 use crate::random::Random;
 use crate::verify::{VerifyError, verify};
@@ -188,10 +190,10 @@ fn no_command_panics_on_any_argument_count() {
                     .all(|at| (1..=count).contains(at))
             );
             assert!(unit.declared_keys().all(|key| key.ends_with(b"2")));
-            assert!(matches!(
+            assert_matches!(
                 Store::new(64).run(&unit),
                 Ok(_) | Err(Stop::NeedsListing(_))
-            ));
+            );
         }
     }
 }

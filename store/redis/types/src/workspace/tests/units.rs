@@ -1,5 +1,7 @@
 //! Watching, blocking, stops, grants and databases.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -138,9 +140,7 @@ fn every_key_and_channel_needs_a_grant() {
         observed: vec!["secret1".into()],
         ..unit("DEL w")
     };
-    assert!(
-        matches!(store.run(&observe).expect("it runs").ending, Ending::Failed(text) if text.starts_with("NOPERM"))
-    );
+    assert_matches!(store.run(&observe).expect("it runs").ending, Ending::Failed(text) if text.starts_with("NOPERM"));
     assert_eq!(store.memory.writes, writes);
     assert_eq!(store.say("SUNIONSTORE w r; COPY r w2"), ":1 :1");
     assert_eq!(store.say("PFMERGE w3 r3"), "+OK");

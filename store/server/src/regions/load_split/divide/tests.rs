@@ -1,5 +1,7 @@
 //! Loads of all kinds, through the reservoir.
 
+use std::assert_matches;
+
 use tinykv_machine::space::Space;
 use tinykv_node::regions::traffic::reservoir::{Reservoir, Span};
 
@@ -101,7 +103,7 @@ fn a_hot_key_cannot_be_divided() {
         _ => point(500),
     });
     let refused = refused.expect_err("nine of ten");
-    assert!(matches!(refused, DivideError::OneKey { percent: 90..=100 }));
+    assert_matches!(refused, DivideError::OneKey { percent: 90..=100 });
     assert!(refused.to_string().contains("a key is hot"), "{refused}");
     // Two hot keys can.
     let two = chosen(|number, _| point(number % 2 + 5));
@@ -132,10 +134,7 @@ fn scans_that_cross_every_boundary_prevent_a_split() {
         Span::range(&key(first), &key(990 + random.below(10)))
     });
     let refused = long.expect_err("nothing lies in one part");
-    assert!(
-        matches!(refused, DivideError::ScansSpan { .. }),
-        "{refused}"
-    );
+    assert_matches!(refused, DivideError::ScansSpan { .. }, "{refused}");
     let short = chosen(|_, random| {
         let first = random.below(1_000);
         Span::range(&key(first), &key(first + 50))
