@@ -17,11 +17,11 @@ jobs:
     env:
       RUSTUP_TOOLCHAIN: "1.100"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: deploy/check_tag "$GITHUB_REF_NAME"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install Rust and debootstrap
@@ -36,7 +36,7 @@ jobs:
       - run: sudo TINYKV_TEST_NO_SKIPS=1 .ci/try_package target/package/*.deb bookworm
       # This step may skip, because Debian's mirrors drop old releases. deploy/build has checked the symbols.
       - run: sudo .ci/try_package target/package/*.deb bullseye
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/package
@@ -50,10 +50,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: target/package
           merge-multiple: true
