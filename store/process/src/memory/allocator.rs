@@ -8,7 +8,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mimalloc::MiMalloc;
-use mimalloc::sys::{mi_option_page_reclaim_on_free, mi_option_purge_delay};
+use mimalloc::sys::{
+    mi_option_arena_purge_min_size, mi_option_arena_purge_mult, mi_option_page_reclaim_on_free,
+    mi_option_purge_delay,
+};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -37,6 +40,9 @@ const RECLAIM_BUDGET_MIN: u64 = 512 << 20;
 /// Bytes of budget needed per millisecond of purge delay. Freed memory accumulates during the delay
 /// under load, and must fit alongside the memory in use.
 const BYTES_PER_MILLISECOND: u64 = 12 << 20;
+
+/// The smallest free range that is returned to the system: one page.
+const PURGE_KIB_MIN: c_long = 4;
 
 /// Forwards to mimalloc, and counts the calls that allocate.
 struct CountingAllocator;
@@ -85,6 +91,9 @@ pub(super) fn tune_purge_delay(budget: u64) {
     let delay = (budget / BYTES_PER_MILLISECOND).min(1000);
     let delay = c_long::try_from(delay).expect("at most 1000");
     mimalloc::option_set(mi_option_purge_delay, delay);
+    // By default, mimalloc waits four times that long, and returns only whole huge pages.
+    mimalloc::option_set(mi_option_arena_purge_mult, 1);
+    mimalloc::option_set(mi_option_arena_purge_min_size, PURGE_KIB_MIN);
 }
 
 /// Leaves partly freed pages to all threads if `budget` is small.
@@ -142,11 +151,31 @@ mod tests {
         assert!(total >= before + 4 * ALLOCATIONS_PER_UPDATE, "{total}");
     }
 
+    /// Returns whether the page that contains `address` is in memory.
+    fn is_resident(address: usize) -> bool {
+        let (page, mut state) = (address & !0xffff, 0);
+        // SAFETY: reads no memory, and writes one byte for the one page.
+        let result = unsafe { libc::mincore(page as *mut _, 1, &raw mut state) };
+        result == 0 && state & 1 == 1
+    }
+
+    /// One test, because the options belong to the process.
     #[test]
-    fn a_small_budget_shortens_the_purge_delay() {
-        let delay = || mimalloc::option_get(mi_option_purge_delay);
-        assert_eq!(delay(), 1000, "the default of mimalloc 3");
+    fn freed_memory_returns_in_time_also_from_between_live_blocks() {
+        const BLOCK_BYTES: usize = 1 << 20;
         tune_purge_delay(128 << 20);
-        assert_eq!(delay(), 10);
+        let factors = [mi_option_purge_delay, mi_option_arena_purge_mult];
+        assert_eq!(factors.map(mimalloc::option_get), [10, 1]);
+
+        let pair = |_| black_box((vec![1_u8; BLOCK_BYTES], vec![1_u8; BLOCK_BYTES]));
+        let (_live, freed): (Vec<_>, Vec<_>) = (0..32).map(pair).unzip();
+        let middle = |block: &Vec<u8>| block.as_ptr().addr() + BLOCK_BYTES / 2;
+        let addresses: Vec<usize> = freed.iter().map(middle).collect();
+        let resident = || addresses.iter().filter(|it| is_resident(**it)).count();
+        assert_eq!(resident(), 32);
+        drop(freed);
+        purge_eagerly();
+        // Other tests may reuse some of the blocks.
+        assert!(resident() < 16, "{} of 32 blocks remain", resident());
     }
 }
