@@ -21,6 +21,8 @@ const PENALTY_MIN: Duration = Duration::from_secs(10);
 const PENALTY_MAX: Duration = Duration::from_secs(1800);
 /// At most one in this many stores counts as starved, because the others take over its load.
 const STORES_PER_STARVED: usize = 3;
+/// A store that uses less is idle, even if no host has any processor time to spare.
+const LOAD_MILLICORES_MIN: u64 = 30;
 /// The time for which a store's own load explains its delay. The reported median covers nine heartbeats.
 const OVERLOAD_TIME: Duration = Duration::from_secs(10);
 
@@ -58,7 +60,8 @@ impl ClusterView {
         // A quota also delays the bursts of a store that uses only half of it on average.
         let is_overloaded = stats.cpu.is_some_and(|cpu| {
             let capacities = others.filter_map(|it| it.stats.cpu.map(CpuStats::capacity));
-            cpu.used > cpu.spare && median(capacities).is_some_and(|it| cpu.capacity() >= it / 2)
+            cpu.used > cpu.spare.max(LOAD_MILLICORES_MIN)
+                && median(capacities).is_some_and(|it| cpu.capacity() >= it / 2)
         });
         let Some(known) = self.stores.get_mut(&store).map(|it| &mut it.starvation) else {
             return;

@@ -68,6 +68,17 @@ fn a_store_that_uses_up_an_ordinary_capacity_is_not_starved() {
 }
 
 #[test]
+fn an_idle_store_is_starved_also_if_all_hosts_are_busy() {
+    for (used, is_starved) in [(10, true), (80, false)] {
+        let mut world = World::new(3, 3);
+        for id in 1..=3 {
+            world.stats(id, |it| it.cpu = Some(CpuStats { used, spare: 0 }));
+        }
+        assert_eq!(report(&mut world, [95, 1, 1], 0), is_starved, "{used}");
+    }
+}
+
+#[test]
 fn the_delay_that_follows_an_overload_is_excused_for_ten_seconds() {
     let mut world = World::new(3, 3);
     set_cpu(&mut world, (1_000, 0));
