@@ -1,6 +1,6 @@
 //! One run with everything switched on, for the faults that appear only where features meet.
 //!
-//! Two [sites](sites) begin on an older release. The usual [checkers] and an [application] load the
+//! Two [sites] begin on an older release. The usual [checkers] and an [application] load the
 //! primary. Meanwhile the nemeses take turns at both sites, and an [operator] upgrades them and works
 //! through a shuffled list of tasks. The [ending] compares all copies of the data, and deletes it.
 
