@@ -129,6 +129,8 @@ pub(super) struct ProcessState<S: StateMachine> {
     flush_wanted: bool,
     /// Whether the log is waiting for space.
     log_is_stuck: bool,
+    /// Whether a [`Work::RetryLog`] is scheduled. The log's writer has only one such timer.
+    is_log_retry_scheduled: bool,
     /// The processes that have contacted this one, with their start numbers.
     pub(super) roster: Arc<StoreRegistry>,
     /// The liveness of other stores, on which hibernating groups rely.

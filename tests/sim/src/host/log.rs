@@ -61,7 +61,9 @@ impl<S: StateMachine> Host<S> {
                 if !was_stuck {
                     context.detail(format_args!("process {} waits: {error}", self.id));
                 }
-                context.after(RETRY_INTERVAL, self.id, self.life, Work::RetryLog);
+                if !std::mem::replace(&mut running.is_log_retry_scheduled, true) {
+                    context.after(RETRY_INTERVAL, self.id, self.life, Work::RetryLog);
+                }
                 Ok(())
             }
             Err(error) => Err(self.failure(&error)),
@@ -75,6 +77,7 @@ impl<S: StateMachine> Host<S> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
+        running.is_log_retry_scheduled = false;
         if running.wal_syncing.is_some() || !running.log_is_stuck {
             return Ok(());
         }

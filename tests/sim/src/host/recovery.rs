@@ -125,6 +125,7 @@ impl<S: StateMachine> Host<S> {
             idle_since: None,
             flush_wanted: false,
             log_is_stuck: false,
+            is_log_retry_scheduled: false,
             roster: Arc::default(),
             supported: BTreeMap::new(),
             liveness: StoreLiveness::new(self.life, LivenessConfig::default()),
