@@ -25,7 +25,7 @@ use super::{
     CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reachability, Shared, Transport, WIRE_VERSION, codec,
 };
 
-/// Duration of a connection after which the next failure is logged and retried quickly.
+/// Duration of a connection after which the next failure is logged.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 /// Delay after the first failed attempt. Each further failure doubles it.
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
@@ -101,14 +101,14 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
             reach(&|reach, now| reach.on_failure(store, &address, &reason, now));
             queue.disconnect();
             queue.clear();
-            let lasted = connected_at.is_some_and(|at| at.elapsed() > STABLE_AFTER);
+            let lifetime = connected_at.map_or(Duration::ZERO, |at| at.elapsed());
             report_failure(
                 &transport,
                 queue.store(),
                 &broken,
-                back_off.is_first() || lasted,
+                back_off.is_first() || lifetime > STABLE_AFTER,
             );
-            tokio::time::sleep(back_off.next(lasted)).await;
+            tokio::time::sleep(back_off.next(lifetime)).await;
             let is_wanted = shared
                 .reachability
                 .lock()
@@ -196,9 +196,12 @@ impl BackOff {
         self.wait == BACK_OFF_MIN
     }
 
-    /// Returns the next delay. A connection that lasted resets the backoff.
-    fn next(&mut self, lasted: bool) -> Duration {
-        if lasted {
+    /// Returns the delay after a connection of this `lifetime`, which is zero for a failed attempt.
+    ///
+    /// Only the next attempt shows that a store has died, and starts the elections. A connection that
+    /// has lasted as long as the delay has spaced the attempts already, so it resets the backoff.
+    fn next(&mut self, lifetime: Duration) -> Duration {
+        if lifetime >= self.wait {
             self.wait = BACK_OFF_MIN;
         }
         let wait = self.wait;
@@ -320,4 +323,30 @@ fn format_error_chain(error: &dyn Error) -> String {
         source = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the backoff after a store has been down for a while.
+    fn after_an_outage() -> BackOff {
+        let mut back_off = BackOff::new();
+        while back_off.next(Duration::ZERO) < BACK_OFF_MAX {}
+        back_off
+    }
+
+    #[test]
+    fn a_store_that_dies_soon_after_its_return_is_probed_at_once() {
+        assert_eq!(after_an_outage().next(BACK_OFF_MAX), BACK_OFF_MIN);
+    }
+
+    #[test]
+    fn connections_that_break_early_are_not_repeated_faster_than_failed_attempts() {
+        for lifetime in (0..1_000).map(Duration::from_millis) {
+            let mut back_off = after_an_outage();
+            let interval = lifetime + back_off.next(lifetime);
+            assert!(interval >= BACK_OFF_MAX, "{interval:?} with {lifetime:?}");
+        }
+    }
 }
