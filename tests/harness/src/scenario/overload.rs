@@ -126,9 +126,9 @@ async fn measure(target: &Target, offer: Offer) -> io::Result<OverloadReport> {
         peak = peak.max(short(clients).run(target).await?.completed);
     }
     time_to_recover(target, offer.kind, normal).await;
+    // At this rate the queues fill slowly, so a shorter run would measure the growth of the stores' memory.
     let at_peak = Offer {
         rate: peak,
-        time: offer.time / 4,
         ..offer
     }
     .run(target)

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Maximum number of calls in flight
     #[arg(long, default_value_t = 4_000)]
     clients: usize,
-    /// Duration of each overload. The second half is measured
+    /// Duration of each of the two loads. The second half is measured
     #[arg(long, default_value_t = 24)]
     seconds: u64,
 }
