@@ -45,10 +45,12 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
         )?;
         add_tables(&lsm, cluster.log_dir(), 2 * regions)?;
         [costs[3][at], costs[4][at]] = engine_costs(&lsm)?;
-        drop(lsm);
+        clusters.push(cluster);
+    }
+    // A store merges small tables after two minutes, so neither runs while the other is prepared.
+    for cluster in &mut clusters {
         cluster.start(Node::Store(0))?;
         cluster.poll_until(&["status"], |_| true);
-        clusters.push(cluster);
     }
     for (at, cluster) in clusters.iter().enumerate().cycle().take(2 * ROUNDS) {
         let keys = REGIONS[0] * REGION_KEYS;
