@@ -133,12 +133,10 @@ impl RawService {
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
 
-    fn check_locks_allowed(&self, to: &Destination) -> Result<(), ServeError> {
+    fn check_locks_allowed(&self, to: &Destination) -> Result<(), RequestError> {
         match to.space {
-            Space::Keyspace => {
-                Err(RequestError::Unsupported("locks on raw keys of a keyspace").into())
-            }
-            Space::Plain => Ok(self.shared.cluster.require(PERCOLATOR_FROM)?),
+            Space::Keyspace => Err(RequestError::Unsupported("locks on raw keys of a keyspace")),
+            Space::Plain => self.shared.cluster.require(PERCOLATOR_FROM),
         }
     }
 
