@@ -2,12 +2,13 @@
 //!
 //! `keys` reads and writes the keys of one region, for `tikv_calls` and `tinykv_calls`. `steps` applies
 //! several operations to one region atomically. A raw `transaction` does the same across regions, with
-//! `locks`. [`expiry`] removes expired values from the disk.
+//! `locks`, for which a `range_delete` waits. [`expiry`] removes expired values from the disk.
 
 pub mod expiry;
 pub(crate) mod keys;
 mod load;
 pub(crate) mod locks;
+mod range_delete;
 mod steps;
 mod tikv_calls;
 mod tinykv_calls;
@@ -26,6 +27,7 @@ use crate::serve::call::Service;
 pub struct RawService {
     calls: Calls,
     pub(crate) coordinated: locks::ActiveTransactions,
+    range_deletes: Arc<range_delete::RangeDeletes>,
 }
 
 impl RawService {
@@ -33,6 +35,7 @@ impl RawService {
         RawService {
             calls,
             coordinated: Arc::default(),
+            range_deletes: Arc::default(),
         }
     }
 }
@@ -46,6 +49,7 @@ impl Service for RawService {
         RawService {
             calls: self.calls.on_behalf_of(session),
             coordinated: Arc::clone(&self.coordinated),
+            range_deletes: Arc::clone(&self.range_deletes),
         }
     }
 }

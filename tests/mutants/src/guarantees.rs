@@ -50,6 +50,7 @@ impl Mutant {
             Mutant::StaleRead => "C1",
             Mutant::RawLockOverlooked => "C1, C6",
             Mutant::LostRawLockPrepared => "C1, C6",
+            Mutant::RangeDeleteIgnoresLocks => "W1, B2",
             Mutant::RawRecordForgottenEarly => "C1, C6",
             Mutant::CommitClosedEarly => "X1",
             Mutant::MergedReadersForgotten => "X1",

@@ -119,6 +119,8 @@ pub enum Mutant {
     BackupKeepsOutdatedFile,
     /// A transaction on raw keys commits although it has lost a lock.
     LostRawLockPrepared,
+    /// A range delete does not wait for the locks of transactions on raw keys.
+    RangeDeleteIgnoresLocks,
     /// The record of a transaction on raw keys is removed while some of its locks remain.
     RawRecordForgottenEarly,
     /// A commit stops blocking readers before its writes are visible.
@@ -534,6 +536,7 @@ impl Mutant {
         Mutant::BackupOverlooksLock,
         Mutant::BackupKeepsOutdatedFile,
         Mutant::LostRawLockPrepared,
+        Mutant::RangeDeleteIgnoresLocks,
         Mutant::RawRecordForgottenEarly,
         Mutant::CommitClosedEarly,
         Mutant::MergedReadersForgotten,

@@ -16,8 +16,9 @@
 //! acquired by a late duplicate cannot be prepared, and its record cannot be committed.
 //!
 //! Reads and writes wait for a locked key. A range deletion cannot search for locks at apply time,
-//! so it removes them with the values. It is then ordered after any transaction that has prepared
-//! its lock, and makes any other transaction fail at step 2.
+//! so its leader waits for them before it proposes it. The deletion removes any later lock with the
+//! values, which makes that transaction fail at step 2. If an older leader did not wait, the deletion
+//! is ordered after any transaction that has prepared its lock.
 //!
 //! Redis commands and scripts discover keys while they run. Their transaction [opens](Locking::Open) a
 //! record without keys, takes late keys [without waiting](Locking::TryLock), and lists its keys when it

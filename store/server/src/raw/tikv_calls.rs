@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_command::Reply;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::raw::plan::{self, Pair};
-use tinykv_machine::raw::ranges::BatchScanOptions;
+use tinykv_machine::raw::ranges::{BatchScanOptions, Range};
 use tinykv_machine::raw::read::Values;
 use tinykv_machine::raw::read::require_string;
 use tinykv_machine::space::Space;
@@ -272,8 +272,11 @@ impl Call for pb::RawDeleteRangeRequest {
         deadline: Duration,
     ) -> Result<pb::RawDeleteRangeResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let operation = plan::delete_range(to.space, &self.start_key, &self.end_key)?;
-        calls.execute_write(&to, operation).await?;
+        let range = Range {
+            lower: self.start_key,
+            upper: self.end_key,
+        };
+        calls.delete_range(&to, range).await?;
         Ok(pb::RawDeleteRangeResponse::default())
     }
 }

@@ -198,6 +198,9 @@ impl RawService {
         {
             claims.truncate(self.count_fitting_claims(claims).await?);
         }
+        if let Locking::Prepare(locks) | Locking::PrepareAt(_, locks) = &command {
+            self.await_range_deletes(locks, to.deadline).await?;
+        }
         let operation = Operation::Locking(command.clone());
         let Reply::Locking(answer) = self.execute_write(to, operation).await? else {
             unreachable!("a command about locks is answered in kind");

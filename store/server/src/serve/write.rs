@@ -105,7 +105,7 @@ impl Calls {
             .await;
         }
         let (term, finish) = in_term.unzip();
-        let commit = finish.and_then(|finish| finish(&mut command.operation));
+        let guard = finish.and_then(|finish| finish(&mut command.operation));
         // This check follows all waits. The archive's own commands close the region for all stores.
         if self.shared.cluster.role.is_fenced()
             && !matches!(command.operation, Operation::Archive(_))
@@ -113,17 +113,18 @@ impl Calls {
             return Err(RegionError::CLOSED.into());
         }
         let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
+        let is_commit = matches!(command.operation, Operation::Percolator(_));
         drop(command);
         let platform = &self.shared.platform;
-        // A commit stays open until its command's outcome is known, however long that takes.
-        let is_open = commit.is_some() && !planted(Mutant::OpenCommitForgotten);
+        // A guard is kept until its command's outcome is known, however long that takes.
+        let is_open = guard.is_some() && !planted(Mutant::OpenCommitForgotten);
         let address = Address {
             term,
             answer_by: if is_open { Duration::MAX } else { deadline },
             ..node_target(target, deadline)
         };
         let mut outcome = platform.propose(address, envelope);
-        if is_open {
+        if is_open && is_commit {
             let platform = Arc::clone(platform);
             outcome = Box::pin(outcome.inspect(move |outcome| {
                 if matches!(outcome, Outcome::Ok(_)) && platform.now() > deadline {
@@ -134,7 +135,7 @@ impl Calls {
         let held = (
             permit,
             copies,
-            commit.filter(|_| !planted(Mutant::CommitClosedEarly)),
+            guard.filter(|_| !planted(Mutant::CommitClosedEarly)),
         );
         let proposal = Proposal {
             platform: platform.as_ref(),

@@ -7,8 +7,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tempfile::TempDir;
 use tinykv_command::Operation;
-use tinykv_command::locking::{Answer, Claim, Decision, Intent, Locking, Preparation, Status};
+use tinykv_command::locking::{
+    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
+};
 use tinykv_command::value::StoredValue;
+use tinykv_proto::kvrpcpb::RawDeleteRangeRequest;
 use tinykv_proto::store::RawLockingRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -108,6 +111,25 @@ impl Redis {
         };
         let response = self.running.own.clone().raw_locking(request).await;
         Answer::decode(&response.expect("answered").into_inner().answer).expect("an answer")
+    }
+
+    /// Begins a raw transaction that writes one key, and prepares its lock.
+    async fn prepare_put(&self, key: &Bytes, value: &[u8]) -> Owner {
+        let claims = vec![Claim {
+            key: key.clone(),
+            needs_payload: false,
+        }];
+        let locked = self.locking(Locking::Begin { nonce: 1, claims }).await;
+        let Answer::Locked { owner, found, .. } = locked else {
+            panic!("{locked:?}");
+        };
+        let prepare = Locking::Prepare(vec![Preparation {
+            key: key.clone(),
+            serial: found[0].0,
+            intent: Intent::Put(StoredValue::encode_plain(value)),
+        }]);
+        assert_eq!(self.locking(prepare).await, Answer::Served(1));
+        owner
     }
 
     async fn end(self) {
@@ -211,20 +233,7 @@ async fn a_read_waits_for_the_lock_of_a_committed_transaction() {
         let mut redis = Redis::start().await;
         redis.running.put("k", "old", 0).await;
         let key = Bytes::from_static(b"k");
-        let claims = vec![Claim {
-            key: key.clone(),
-            needs_payload: false,
-        }];
-        let locked = redis.locking(Locking::Begin { nonce: 1, claims }).await;
-        let Answer::Locked { owner, found, .. } = locked else {
-            panic!("{locked:?}");
-        };
-        let prepare = Locking::Prepare(vec![Preparation {
-            key: key.clone(),
-            serial: found[0].0,
-            intent: Intent::Put(StoredValue::encode_plain(b"new")),
-        }]);
-        assert_eq!(redis.locking(prepare).await, Answer::Served(1));
+        let owner = redis.prepare_put(&key, b"new").await;
         let commit = Locking::Decide(owner.clone(), Decision::Commit);
         let committed = Answer::Status(Status::Committed);
         assert_eq!(redis.locking(commit).await, committed);
@@ -238,6 +247,35 @@ async fn a_read_waits_for_the_lock_of_a_committed_transaction() {
         };
         redis.locking(finish).await;
         redis.expect("$3 new").await;
+        redis.end().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_delete_waits_until_a_prepared_transaction_is_decided() {
+    in_time(async {
+        let mut redis = Redis::start().await;
+        redis.running.put("k", "old", 0).await;
+        let owner = redis.prepare_put(&Bytes::from("k"), b"new").await;
+        let request = RawDeleteRangeRequest {
+            context: redis.running.context(b"k"),
+            start_key: "k".into(),
+            end_key: "l".into(),
+            ..RawDeleteRangeRequest::default()
+        };
+        let mut client = redis.running.client.clone();
+        loop {
+            let response = client.raw_delete_range(request.clone()).await;
+            match response.expect("answered").into_inner().region_error {
+                Some(error) => assert!(error.server_is_busy.is_some(), "{error:?}"),
+                None => break,
+            }
+        }
+        // The sweeper has rolled the transaction back.
+        let commit = Locking::Decide(owner, Decision::Commit);
+        assert_eq!(redis.locking(commit).await, Answer::Status(Status::Over));
+        redis.pipeline(&[("GET k", "$-1")]).await;
         redis.end().await;
     })
     .await;

@@ -70,7 +70,7 @@ impl Application {
             .await
     }
 
-    /// Deletes up to three keys of one region. Unlike other writes, this removes their locks.
+    /// Deletes up to three keys of one region.
     async fn delete_range(&self, target: Target, first: &'static str) -> Result<(), Failure> {
         let is_inside = |key: &&'static str| {
             *key >= first && target.route.contains(&Point::At(Bytes::from(*key)))
