@@ -43,6 +43,7 @@ use tinykv_raft::GroupId;
 use tonic::{Request, Response, Status};
 
 use crate::context::background::published_state;
+use crate::context::cluster::VersionError;
 use crate::context::feeds::FeedState;
 use crate::context::platform::PlatformFuture;
 use crate::mvcc::MvccService;
@@ -168,13 +169,11 @@ impl FeedService {
         family: Family,
         read: Read,
     ) -> Result<ReadFeedResponse, ServeError> {
-        let cluster = &self.shared.cluster;
-        if let Err(refused) = cluster.require(FEEDS_FROM) {
-            return if cluster.knows_version() {
-                Ok(end_response(Reason::NotUpgraded, refused.to_string()))
-            } else {
-                Err(busy("the store does not know the cluster version yet"))
-            };
+        match self.shared.cluster.require(FEEDS_FROM) {
+            Err(VersionError::TooLow(refused)) => {
+                return Ok(end_response(Reason::NotUpgraded, refused.to_string()));
+            }
+            allowed => allowed?,
         }
         let limits = self
             .state

@@ -60,6 +60,15 @@ pub(crate) struct FullStores {
     pub(crate) cramped: Vec<StoreId>,
 }
 
+/// The reason that a store may not use a feature of a later cluster version.
+#[derive(Debug)]
+pub(crate) enum VersionError {
+    /// The store has just started, and has not yet persisted the version that placement reports.
+    Unknown,
+    /// The version in force is too low. The value is the refusal for the client.
+    TooLow(RequestError),
+}
+
 impl ClusterState {
     /// Creates the initial state. Only the cluster version is known, as saved in the data directory
     /// by an earlier start.
@@ -96,11 +105,17 @@ impl ClusterState {
         self.knows_version.load(Ordering::Acquire)
     }
 
-    /// Fails if the cluster version in force is below `needed`.
-    pub(crate) fn require(&self, needed: u32) -> Result<(), RequestError> {
+    /// Fails unless the cluster version in force is known to be at least `needed`.
+    pub(crate) fn require(&self, needed: u32) -> Result<(), VersionError> {
+        // The flag is set after the version, so it must be read first.
+        let is_known = self.knows_version();
         match self.cluster_version() {
-            in_force if in_force < needed => Err(RequestError::ClusterVersion { needed, in_force }),
-            _ => Ok(()),
+            in_force if in_force >= needed => Ok(()),
+            in_force if is_known => Err(VersionError::TooLow(RequestError::ClusterVersion {
+                needed,
+                in_force,
+            })),
+            _ => Err(VersionError::Unknown),
         }
     }
 
@@ -131,7 +146,7 @@ impl ClusterState {
         &self,
         epoch: RegionEpoch,
         command: &Command,
-    ) -> Result<Envelope, RequestError> {
+    ) -> Result<Envelope, VersionError> {
         self.require(command.operation.version_min())?;
         Ok(Envelope::build(epoch, command.encoded_len(), |out| {
             command.encode_into(out)
@@ -231,5 +246,36 @@ impl ClusterState {
 
     pub(crate) fn set_placement_responds(&self, hears: bool) {
         self.placement_responds.store(hears, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use tinykv_env::OsEnv;
+    use tinykv_keys::cluster_version::STEPS_FROM;
+    use tinykv_process::identity::{DataDir, Role};
+
+    use super::*;
+    use crate::serve::ServeError;
+    use crate::serve::routing::RegionError;
+
+    #[test]
+    fn a_new_store_is_busy_until_it_knows_the_cluster_version() {
+        let path = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::open(OsEnv::shared(), path.path(), Role::Store).expect("it is new");
+        let cluster = ClusterState::new(dir.record());
+        let require = |needed| cluster.require(needed).map_err(ServeError::from);
+        assert_matches!(require(CLUSTER_VERSION_MIN), Ok(()));
+        assert_matches!(
+            require(STEPS_FROM),
+            Err(ServeError::Region(RegionError::Busy { .. }))
+        );
+
+        cluster.set_cluster_version(CLUSTER_VERSION_MIN);
+        assert_matches!(require(STEPS_FROM), Err(ServeError::Refused(_)));
+        cluster.set_cluster_version(STEPS_FROM);
+        assert_matches!(require(STEPS_FROM), Ok(()));
     }
 }

@@ -269,8 +269,8 @@ impl MvccService {
     }
 
     /// Refuses a read or a restore in a cluster whose version has no MVCC transactions.
-    pub(crate) fn check_cluster_version(&self) -> Result<(), RequestError> {
-        self.shared.cluster.require(PERCOLATOR_FROM)
+    pub(crate) fn check_cluster_version(&self) -> Result<(), ServeError> {
+        Ok(self.shared.cluster.require(PERCOLATOR_FROM)?)
     }
 
     /// Validates a command's keys and timestamps before it is proposed.

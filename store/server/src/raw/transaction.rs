@@ -133,10 +133,12 @@ impl RawService {
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
 
-    fn check_locks_allowed(&self, to: &Destination) -> Result<(), RequestError> {
+    fn check_locks_allowed(&self, to: &Destination) -> Result<(), ServeError> {
         match to.space {
-            Space::Keyspace => Err(RequestError::Unsupported("locks on raw keys of a keyspace")),
-            Space::Plain => self.shared.cluster.require(PERCOLATOR_FROM),
+            Space::Keyspace => {
+                Err(RequestError::Unsupported("locks on raw keys of a keyspace").into())
+            }
+            Space::Plain => Ok(self.shared.cluster.require(PERCOLATOR_FROM)?),
         }
     }
 
