@@ -111,7 +111,8 @@ async fn regions_are_split_by_order_of_placement() {
         setting.placement.order_split(&whole, &[b"zzz"]);
         setting.placement.order_split(&whole, &[b"k3", b"k6"]);
         running.learn(&setting, 8).await;
-        let known = setting.placement.0.known.borrow().clone();
+        // The report is a call of its own, which may follow the parts' heartbeats.
+        let known = setting.placement.wait(|it| !it.reported.is_empty()).await;
         assert_eq!(known.reported.len(), 1);
         assert_eq!(known.reported[0].len(), 3);
         assert_eq!(
