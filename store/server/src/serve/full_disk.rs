@@ -186,7 +186,8 @@ impl Calls {
 }
 
 /// Returns whether clients can send enough of an operation to fill memtables. The others are few and
-/// small, and reads or the removal of garbage may wait for them.
+/// small, or end a transaction that was admitted. Reads, range deletes or the removal of garbage may wait
+/// for them.
 fn fills_memtables(operation: &Operation) -> bool {
     !matches!(
         operation,
@@ -195,6 +196,7 @@ fn fills_memtables(operation: &Operation) -> bool {
             | Operation::Journal(_)
             | Operation::Destroy { .. }
             | Operation::DeleteRange { .. }
+            | Operation::Locking(Locking::Decide(..) | Locking::Finish { .. })
             | Operation::Percolator(Percolator::Heartbeat { .. } | Percolator::CheckStatus(_))
     )
 }
@@ -286,6 +288,7 @@ fn no_space(store: StoreId, lasts: bool) -> RegionError {
 
 #[cfg(test)]
 mod tests {
+    use tinykv_command::locking::{Decision, Owner, Serial};
     use tinykv_keys::KeyView;
 
     use super::*;
@@ -301,5 +304,24 @@ mod tests {
         let (retried, failed) = ((true, false), (false, true));
         assert_eq!(error_fields(false), retried);
         assert_eq!(error_fields(true), failed);
+    }
+
+    #[test]
+    fn locks_are_released_but_not_taken_while_deletes_wait() {
+        let waits = |command| fills_memtables(&Operation::Locking(command));
+        let owner = Owner {
+            primary: "k".into(),
+            serial: Serial(1),
+        };
+        assert!(waits(Locking::Lock {
+            owner: owner.clone(),
+            claims: Vec::new(),
+        }));
+        assert!(!waits(Locking::Decide(owner.clone(), Decision::RollBack)));
+        assert!(!waits(Locking::Finish {
+            owner,
+            is_committed: true,
+            keys: Vec::new(),
+        }));
     }
 }
