@@ -5,6 +5,7 @@ mod durable;
 mod heartbeats;
 mod losses;
 mod placement;
+mod raw_locks;
 mod rounds;
 mod support;
 
@@ -20,6 +21,7 @@ pub(super) use durable::RecoveredLog;
 use heartbeats::Heartbeats;
 use losses::WarnedLoss;
 use placement::Placement;
+use raw_locks::RawLocks;
 use rounds::Rounds;
 
 /// Observations of all stores over the whole run, across restarts.
@@ -56,6 +58,8 @@ pub(super) struct Invariants {
     pub(super) placement: Placement,
     /// The recent heartbeats of regions to placement.
     pub(super) heartbeats: Heartbeats,
+    /// The locks of raw keys, in the seeds that observe writes.
+    pub(super) raw_locks: RawLocks,
     /// The heartbeat rounds that voters have acknowledged to their leaders.
     pub(super) rounds: Rounds,
     /// The promises between stores, and the peers that they bind.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::journal::{Family, Span};
-use tinykv_command::locking::{self, Intent};
 use tinykv_command::value::{StoredValue, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_raft::{GroupId, LogIndex, Term};
@@ -66,8 +65,6 @@ pub(super) struct AppliedWrites {
     pages: BTreeMap<Bytes, Bytes>,
     /// For each key and transaction that locked it, whether a range delete followed.
     locks: BTreeMap<(Bytes, u64), bool>,
-    /// The raw keys whose locks hold a write.
-    prepared: BTreeSet<Bytes>,
 }
 
 impl AppliedWrites {
@@ -152,7 +149,6 @@ impl AppliedWrites {
                     Some(Kind::Raw) => {
                         self.push(Family::Raw, key.slice(1..), self.write(Effect::default()))
                     }
-                    Some(Kind::RawLock) => drop(self.prepared.remove(&key[1..])),
                     Some(Kind::Body) => drop(self.removed_bodies.insert(key)),
                     _ => {}
                 },
@@ -198,12 +194,6 @@ impl AppliedWrites {
                 let start = Lock::decode(&stored).expect("a store wrote it").start;
                 self.locks.entry((key, start.0)).or_default();
             }
-            Some(Kind::RawLock) => {
-                let lock = locking::Lock::decode(&stored).expect("a store wrote it");
-                if lock.intent != Intent::Keep {
-                    self.prepared.insert(key);
-                }
-            }
             Some(Kind::Page) => drop(self.pages.insert(engine_key, stored)),
             Some(Kind::Body) => drop(self.bodies.insert(engine_key, stored)),
             _ => {}
@@ -246,11 +236,6 @@ impl AppliedWrites {
         });
         match Kind::of(&range.start) {
             Some(Kind::Raw) => self.ranges[Family::Raw as usize].push((span, write)),
-            Some(Kind::RawLock) => {
-                if let Some(key) = self.prepared.iter().find(|key| span.contains(key)) {
-                    panic!("W1: a range delete removed the prepared lock of {key:?}");
-                }
-            }
             Some(Kind::Newest) => {
                 self.versions.retain(|key, _| !span.contains(key));
                 for ((key, _), is_deleted) in &mut self.locks {

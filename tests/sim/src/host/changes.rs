@@ -110,6 +110,10 @@ impl<S: StateMachine> Host<S> {
         {
             archives.ledger().on_applied(context.now(), observed);
         }
+        // A standby writes copies of the primary's locks.
+        if self.config.observe_writes && context.archives.is_none() {
+            context.invariants.raw_locks.on_applied(observed)?;
+        }
         if let Some((feeds, running)) = context.feeds.as_ref().zip(self.running.as_ref())
             && self.config.observe_writes
         {
