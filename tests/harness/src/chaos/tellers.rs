@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_client::{LeaderCalls, TransactionClient, TransactionError, TransactionOptions};
+use tinykv_client::{
+    LeaderCalls, Options, TransactionClient, TransactionError, TransactionOptions,
+};
 use tinykv_env::Prng;
 use tinykv_isolation::history::{Action, History, Transaction, TransactionStatus, Write};
 use tinykv_isolation::jobs::{Job, list};
@@ -242,15 +244,19 @@ impl Bank {
     }
 }
 
+/// Returns a client whose calls time out after `deadline`. Connecting may take longer, because its failure
+/// ends the run.
 pub(super) async fn connect(
     placements: &Placements,
     deadline: Duration,
 ) -> Result<TransactionClient, String> {
     let options = TransactionOptions::default()
-        .deadline(deadline)
+        .deadline(AUDIT_DEADLINE)
         .credentials(placements.credentials().clone());
-    let client = TransactionClient::connect(placements, options).await;
-    client.map_err(|error| error.to_string())
+    match TransactionClient::connect(placements, options).await {
+        Ok(client) => Ok(client.with_options(Options { deadline })),
+        Err(error) => Err(format!("a client cannot connect: {error}")),
+    }
 }
 
 fn text(value: Option<Bytes>) -> Option<String> {
