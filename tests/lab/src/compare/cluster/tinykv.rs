@@ -76,7 +76,8 @@ async fn connect(cluster: &Cluster) -> Result<NativeCaller, String> {
 pub(super) async fn by_tikv_client(settings: &Settings) -> Result<ByTikvClient, String> {
     let cluster = start(settings, &[]).await?;
     let config = tikv_client::Config::default().with_timeout(CALL_TIME_MAX);
-    let client = tikv_client::RawClient::new_with_config(cluster.placements(), config).await;
+    let members = cluster.placements().to_vec();
+    let client = tikv_client::RawClient::new_with_config(members, config).await;
     let client = client.map_err(|error| error.to_string())?;
     Ok(ByTikvClient(cluster, client))
 }
