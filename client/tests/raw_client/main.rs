@@ -175,6 +175,18 @@ async fn a_partly_failed_batch_reports_the_failed_part() {
 }
 
 #[tokio::test]
+async fn the_error_for_a_full_disk_names_its_store_once() {
+    let fake = Fake::start().await;
+    let client = fake.warm_client(LONG).await;
+    fake.world().inject(1, [Fault::DiskFull]);
+    let error = client.put("k", "v").await.expect_err("the disk is full");
+    let Error::DefinitelyNot { reason, .. } = error else {
+        panic!("{error}")
+    };
+    assert_eq!(reason.to_string(), "disk full: the disk of store 1 is full");
+}
+
+#[tokio::test]
 async fn a_batch_is_repartitioned_after_a_region_split() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;

@@ -116,7 +116,7 @@ impl Node {
             Some(Fault::DiskFull) => Some(region_error(|error| {
                 error.disk_full = Some(errorpb::DiskFull {
                     store_id: vec![self.id],
-                    reason: "full".to_owned(),
+                    reason: format!("the disk of store {} is full", self.id),
                 });
             })),
             Some(Fault::Refuse(text)) => Some(Failure::Text(text)),
