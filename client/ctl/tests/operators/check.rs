@@ -109,6 +109,15 @@ async fn check_exits_with_zero_if_replicas_match() {
     assert_eq!((all.code, all.out), (ran.code, ran.out));
 }
 
+/// Each overview costs placement a pass over all regions.
+#[tokio::test]
+async fn check_locates_all_regions_of_a_page_with_one_request() {
+    let (fake, _store) = start().await;
+    let ran = fake.ctl(&["check"]).await;
+    assert_eq!(ids(&ran), ["1", "2", "4", "5"]);
+    assert_eq!(fake.world().overviews, 1);
+}
+
 #[tokio::test]
 async fn check_covers_only_the_selected_regions() {
     let (fake, _store) = start().await;

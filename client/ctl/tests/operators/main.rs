@@ -40,6 +40,8 @@ struct World {
     ending: (&'static str, &'static str),
     /// Number of polls after which the leader forgets the operator, as after a failover.
     forgets_after: Option<u32>,
+    /// Number of overviews that the leader has returned.
+    overviews: u32,
     regions: Vec<placement::RegionStatus>,
     stores: Vec<placement::StoreStatus>,
     /// The member being added or removed, and the standings to report for it, in reverse order.
@@ -154,7 +156,8 @@ impl Placement for Member {
             0 => usize::MAX,
             limit => limit as usize,
         };
-        let world = self.lead()?;
+        let mut world = self.lead()?;
+        world.overviews += 1;
         let ends_after = |known: &&placement::RegionStatus| {
             let end = known.region.as_ref().map(|it| &it.end_key);
             end.is_some_and(|end| end.is_empty() || start_key < *end)
