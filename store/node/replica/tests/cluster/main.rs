@@ -9,6 +9,7 @@ mod disk;
 mod endings;
 mod history;
 mod lists;
+mod pair;
 mod random;
 mod single;
 mod situations;

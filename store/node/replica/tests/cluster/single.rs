@@ -10,9 +10,9 @@ use tinykv_raft::{
 };
 use tinykv_replica::{
     AdminAction, AdminRequest, BirthParams, Command, DropReason, Effects, Event, FIRST_ENTRY,
-    HibernationMessage, InstallError, KeyRange, Lookup, Peer, PeerBody, PeerChange, PeerMessage,
-    Proposal, ReadError, Reader, ReceivedSnapshot, Region, RegionEpoch, RegionState, RoutingRange,
-    Shard, ShardConfig, SnapshotHandle, SplitIds, StoreId, SupportChange, WaiterId,
+    InstallError, KeyRange, Lookup, Peer, PeerBody, PeerMessage, Proposal, ReadError, Reader,
+    ReceivedSnapshot, Region, RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig,
+    SnapshotHandle, SplitIds, StoreId, SupportChange, WaiterId,
 };
 use tinykv_wal::Record;
 
@@ -231,116 +231,6 @@ fn a_snapshot_names_the_last_entry_of_a_run_that_resumes_after_a_split() {
     let status = single.shard.status(GROUP).expect("it lives here");
     assert_eq!(status.applied, status.raft.last);
     assert_eq!(effects.snapshot_sends[0].metadata.last, status.applied);
-}
-
-/// A leader that uses the support of stores, and a learner that acknowledges everything.
-struct Pair {
-    leader: Single,
-    /// The messages to the learner so far.
-    sent: Vec<PeerBody>,
-}
-
-impl Pair {
-    const LEARNER: Peer = Peer {
-        id: PeerId(2),
-        store: StoreId(2),
-        role: tinykv_replica::PeerRole::Learner,
-    };
-
-    fn new() -> Pair {
-        let mut config = ShardConfig::new(HERE.store, 1);
-        config.uses_support = true;
-        let leader = Single {
-            shard: Shard::new(config, Box::new(|_| Lists::default())),
-            ..Single::new()
-        };
-        let mut pair = Pair {
-            leader,
-            sent: Vec::new(),
-        };
-        let state = state(&[HERE, Pair::LEARNER]);
-        pair.run(Event::Create(BirthParams { peer: HERE, state }));
-        pair
-    }
-
-    /// Runs an event, and then five ticks with the learner's replies.
-    fn run(&mut self, event: Event) {
-        self.deliver(event);
-        for _ in 0..5 {
-            self.deliver(Event::Tick);
-            let seq = self.sent.iter().rev().find_map(|body| match body {
-                PeerBody::Raft(Message {
-                    body: MessageBody::Append(append),
-                    ..
-                }) => Some(append.round.seq),
-                _ => None,
-            });
-            let status = self.leader.shard.status(GROUP).expect("it lives").raft;
-            let reply = MessageBody::AppendReply(AppendReply {
-                support: None,
-                seq: seq.unwrap_or(Seq(0)),
-                outcome: AppendOutcome::Accepted {
-                    matched: status.last.index,
-                    durable: status.last.index,
-                },
-            });
-            let reply = raft(Pair::LEARNER, status.hard_state.term.0, reply);
-            let reply = message(Pair::LEARNER, RegionEpoch::FIRST, reply);
-            self.deliver(Event::Message(reply));
-        }
-    }
-
-    fn deliver(&mut self, event: Event) {
-        let messages = self.leader.run(event).messages;
-        self.sent.extend(messages.into_iter().map(|it| it.body));
-    }
-}
-
-/// A successor that has forgotten its leader would ignore `TimeoutNow`, and wait for its vote hold.
-#[test]
-fn a_replaced_leader_calls_its_successor_before_it_disowns_it() {
-    let mut pair = Pair::new();
-    pair.run(Event::Admin(AdminRequest {
-        group: GROUP,
-        action: AdminAction::ChangePeers {
-            epoch: RegionEpoch::FIRST,
-            changes: vec![
-                PeerChange::Promote(Pair::LEARNER.id),
-                PeerChange::Remove(HERE.id),
-            ],
-        },
-        deadline: Duration::from_secs(60),
-        waiter: None,
-    }));
-    let farewells = pair.sent.iter().filter_map(|body| match body {
-        PeerBody::Raft(raft) if matches!(raft.body, MessageBody::TimeoutNow(_)) => Some("call"),
-        PeerBody::Hibernation(HibernationMessage::Disown) => Some("disown"),
-        _ => None,
-    });
-    assert_eq!(Vec::from_iter(farewells), ["call", "disown"]);
-}
-
-#[test]
-fn a_leader_rarely_calls_an_absent_peer_until_its_store_answers() {
-    let mut pair = Pair::new();
-    let calls_in = |pair: &mut Pair, ticks: u32| {
-        pair.sent.clear();
-        for _ in 0..ticks {
-            pair.leader.now += Duration::from_millis(50);
-            pair.deliver(Event::Tick);
-        }
-        pair.sent.len()
-    };
-    assert!(calls_in(&mut pair, 20) >= 9, "the first second");
-    calls_in(&mut pair, 40);
-    let calls = calls_in(&mut pair, 1_200);
-    assert!((1..=12).contains(&calls), "{calls} calls in a minute");
-    let silent = pair.leader.shard.status(GROUP).expect("it lives").silent;
-    assert!(silent[0].1 > Duration::from_secs(60), "{silent:?}");
-
-    let support = SupportChange::Received(SupportEpoch(1));
-    pair.deliver(Event::Support(Pair::LEARNER.store, support));
-    assert!(calls_in(&mut pair, 20) >= 9, "after the return");
 }
 
 /// Returns the ticks after which a follower campaigns, if its store withdraws its support `delay` after
