@@ -107,10 +107,10 @@ impl Deployment {
             exit = it.0.poll_exit(node).expect("a child");
             exit.is_some()
         });
-        let log = self.0.log_tail(node, 3);
-        println!("{log}");
+        println!("{}", self.0.log_tail(node, 9));
         assert_eq!(exit.and_then(|it| it.code()), Some(3));
-        assert!(log.contains(remedy), "the refusal lacks `{remedy}`");
+        let reason = self.0.exit_reason(node).expect("the exit is explained");
+        assert!(reason.contains(remedy), "the refusal lacks `{remedy}`");
     }
 
     /// Waits until `status` is unhealthy, and reports `text`.

@@ -52,7 +52,9 @@ impl Site {
             panic!("it goes on\n{}", self.0.logs());
         };
         let status = ended.expect("a process of ours");
-        let said = self.0.log_tail(node, 5);
+        let Some(said) = self.0.exit_reason(node) else {
+            panic!("it gives no reason\n{}", self.0.logs());
+        };
         assert_eq!(status.code(), Some(REFUSED), "{said}");
         let directory = self.0.data_dir(node).to_string_lossy();
         let sentence = "another copy of this data directory";

@@ -416,6 +416,15 @@ impl Cluster {
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
+    /// Returns the last line of a process's log that gives the reason for an exit. Other threads may log
+    /// after it, until the process has ended.
+    pub fn exit_reason(&self, node: Node) -> Option<String> {
+        let log = self.log_tail(node, usize::MAX);
+        // A fatal failure is logged. A failed start is printed after the program's name.
+        let is_reason = |line: &&str| line.contains(" exit_code=") || line.starts_with("tinykv-");
+        log.lines().rfind(is_reason).map(str::to_owned)
+    }
+
     /// Returns the tails of all logs, for error messages.
     pub fn logs(&self) -> String {
         self.nodes()
