@@ -91,6 +91,8 @@ struct Process {
     /// The program to run at the next start.
     program: PathBuf,
     child: Option<Child>,
+    /// The length of the log at the last start.
+    log_offset: usize,
 }
 
 /// The addresses and environment of a process that has yet to start.
@@ -177,6 +179,7 @@ impl Cluster {
                 site: planned.site,
                 program: binary.to_owned(),
                 child: None,
+                log_offset: 0,
             }
         };
         let resp = stores
@@ -285,6 +288,7 @@ impl Cluster {
             return Ok(());
         }
         let (output, errors) = process.site.output.open(&log)?;
+        process.log_offset = std::fs::metadata(&log).map_or(0, |it| it.len() as usize);
         let mut command = Command::new(&process.program);
         command
             .args(&process.arguments)
@@ -416,10 +420,11 @@ impl Cluster {
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// Returns the last line of a process's log that gives the reason for an exit. Other threads may log
-    /// after it, until the process has ended.
+    /// Returns the line that gives the reason for a process's exit since its last start. Other threads may
+    /// log after it, until the process has ended.
     pub fn exit_reason(&self, node: Node) -> Option<String> {
-        let log = self.log_tail(node, usize::MAX);
+        let log = std::fs::read_to_string(self.log(node)).ok()?;
+        let log = log.get(self.process_ref(node).log_offset..)?;
         // A fatal failure is logged. A failed start is printed after the program's name.
         let is_reason = |line: &&str| line.contains(" exit_code=") || line.starts_with("tinykv-");
         log.lines().rfind(is_reason).map(str::to_owned)
