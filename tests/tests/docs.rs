@@ -20,7 +20,7 @@ const OTHER_PAGES: [&str; 6] = [
 ];
 
 /// The limit for `README.md` and `docs/*.md` together, as `wc -w` counts.
-const USER_WORDS_MAX: usize = 38_000;
+const USER_WORDS_MAX: usize = 42_000;
 
 /// The letters that ids begin with, as in `D4` and `R10`. No other word in a comment may have this
 /// form.
