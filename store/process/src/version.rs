@@ -19,6 +19,7 @@
 //! | 7 | 0.1.3 | a store that returns at another store's address; the bandwidth of moves; paged strings |
 //! | 8 | 0.1.4 | placement's record of its leaderships; the drain of a replaced store; the raised epoch of a recovered region |
 //! | 9 | 0.1.5 | an archive's fence and witnesses; the primary's users and settings on a standby; the share of backups; expected values with any expiry |
+//! | 10 | 0.2.0 | schedules of backups that read each region at its own time |
 //!
 //! # Raising the version
 //!
@@ -39,7 +40,7 @@
 //! Protobuf fields that older processes can safely skip need no new version.
 
 /// The newest cluster version that this program supports.
-pub const CLUSTER_VERSION_MAX: u32 = 9;
+pub const CLUSTER_VERSION_MAX: u32 = 10;
 
 /// The version of a cluster that has not recorded one.
 pub const CLUSTER_VERSION_MIN: u32 = 1;
