@@ -281,6 +281,14 @@ impl fmt::Debug for LockError {
     }
 }
 
+/// Returns whether a raw key's value is that of a held lock, of a claim, or of a waiter's reservation.
+///
+/// Such a key belongs to a running program, and always has an expiry. A program that copies keys must neither
+/// copy nor replace it: a copy would give a released lock back to its old holder, with its old token.
+pub fn is_lock_value(value: &[u8]) -> bool {
+    record::Record::decode(value).is_some()
+}
+
 fn by(label: &str) -> String {
     if label.is_empty() {
         String::new()

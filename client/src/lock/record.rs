@@ -29,10 +29,8 @@ impl Record {
 
     /// Returns `None` for any other kind of value.
     pub(super) fn decode(value: &[u8]) -> Option<Record> {
-        let mut fields = str::from_utf8(value)
-            .ok()?
-            .strip_prefix("lock1 ")?
-            .splitn(4, ' ');
+        let text = str::from_utf8(value.strip_prefix(b"lock1 ")?).ok()?;
+        let mut fields = text.splitn(4, ' ');
         let mut number = || fields.next()?.parse().ok();
         Some(Record {
             owner: number()?,
