@@ -22,7 +22,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 60)]
     seconds: u64,
     /// Instead run two sites with all features, an operator and mixed faults. They begin with this
-    /// tinykv-ctl of release 0.1.4, and are upgraded
+    /// tinykv-ctl of release 0.1.5, and are upgraded
     #[arg(long, value_name = "FILE")]
     combined: Option<PathBuf>,
     /// Seed for all random choices
