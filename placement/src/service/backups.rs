@@ -2,7 +2,7 @@
 //!
 //! A cluster that refuses clients cannot be backed up. Its schedule is paused until a promotion.
 
-use tinykv_keys::cluster_version::BACKUPS_FROM;
+use tinykv_keys::cluster_version::{BACKUPS_FROM, SCHEDULE_OPTIONS_FROM};
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, BackupsResponse};
@@ -44,21 +44,17 @@ impl Service {
 
 pub(super) fn status(state: &State, now_ms: u64) -> BackupStatus {
     let (backups, is_paused) = (state.backups(), refuses_clients(state));
-    let Backups {
-        every_ms,
-        keep,
-        is_one_moment,
-        with_users,
-        with_settings,
-        ..
-    } = *backups;
+    let [is_one_moment, with_users, with_settings] = contents(state, backups);
     let schedule = (!backups.url.is_empty()).then(|| BackupSchedule {
         url: backups.url.clone(),
-        every_ms,
-        keep,
+        every_ms: backups.every_ms,
+        keep: backups.keep,
         is_one_moment,
         with_users,
         with_settings,
+        is_per_region: backups.is_per_region,
+        without_users: backups.without_users,
+        without_settings: backups.without_settings,
     });
     let age = |at_ms| (at_ms > 0).then(|| now_ms.saturating_sub(at_ms));
     BackupStatus {
@@ -74,6 +70,16 @@ pub(super) fn status(state: &State, now_ms: u64) -> BackupStatus {
     }
 }
 
+/// Returns whether scheduled backups are of one moment, have users, and have settings.
+fn contents(state: &State, backups: &Backups) -> [bool; 3] {
+    let has_configuration = state.check_configuration_version().is_ok();
+    [
+        !backups.is_per_region,
+        has_configuration && !backups.without_users,
+        has_configuration && !backups.without_settings,
+    ]
+}
+
 fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, String> {
     if state.cluster_version() < BACKUPS_FROM {
         return Err(format!(
@@ -86,29 +92,38 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
             url,
             every_ms,
             keep,
-            is_one_moment,
-            with_users,
-            with_settings,
+            is_per_region,
+            without_users,
+            without_settings,
+            ..
         }) => {
             if url.len() > TEXT_MAX || !url.is_empty() && every_ms < 1_000 {
                 return Err(format!(
                     "a schedule needs an interval of at least 1s and a URL of at most {TEXT_MAX} bytes"
                 ));
             }
-            if with_users || with_settings {
-                state.check_configuration_version()?;
+            let has_option = is_per_region || without_users || without_settings;
+            if has_option && state.cluster_version() < SCHEDULE_OPTIONS_FROM {
+                return Err(format!(
+                    "a schedule with --per-region, --without-users or --without-settings needs \
+                     cluster version {SCHEDULE_OPTIONS_FROM}: run `tinykv-ctl config set \
+                     cluster_version {SCHEDULE_OPTIONS_FROM}`"
+                ));
             }
             next = Backups {
                 url,
                 every_ms,
                 keep,
-                is_one_moment,
-                with_users,
-                with_settings,
+                is_per_region,
+                without_users,
+                without_settings,
                 due_ms: 0,
                 error: String::new(),
                 ..next
             };
+            if !next.url.is_empty() {
+                next.former_flags = contents(state, &next);
+            }
         }
         // A switch-over has interrupted this backup, which stays due.
         Change::Result(result) if !result.error.is_empty() && refuses_clients(state) => {}

@@ -14,12 +14,15 @@ pub struct Backups {
     pub every_ms: u64,
     /// Number of most recent backups to keep. 0 keeps all.
     pub keep: u32,
-    /// Whether writes pause during a scheduled backup.
-    pub is_one_moment: bool,
-    /// Whether scheduled backups include users and roles. Needs cluster version 7.
-    pub with_users: bool,
-    /// Whether they include settings and kept prefixes. Needs cluster version 7.
-    pub with_settings: bool,
+    /// Whether scheduled backups read each region at its own time. Needs cluster version 10.
+    pub is_per_region: bool,
+    /// Whether they leave out users and roles. Needs cluster version 10.
+    pub without_users: bool,
+    /// Whether they leave out settings and kept prefixes. Needs cluster version 10.
+    pub without_settings: bool,
+    /// Whether they are of one moment, have users, and have settings. Only releases before 0.2.0
+    /// read these flags, which are kept for a rollback.
+    pub former_flags: [bool; 3],
     /// The time at which the next backup is due.
     pub due_ms: u64,
     /// The time of the newest complete backup.
@@ -35,8 +38,13 @@ impl Backups {
         out.bytes(&self.url);
         out.u64(self.every_ms);
         out.u32(self.keep);
-        let flags = [self.is_one_moment, self.with_users, self.with_settings].map(u8::from);
-        out.u8(flags[0] | flags[1] << 1 | flags[2] << 2);
+        let options = [
+            self.is_per_region,
+            self.without_users,
+            self.without_settings,
+        ];
+        let flags = self.former_flags.into_iter().chain(options);
+        out.u8(flags.zip(0..).map(|(it, bit)| u8::from(it) << bit).sum());
         out.u64(self.due_ms);
         out.u64(self.completed_ms);
         out.u64(self.verified_ms);
@@ -45,14 +53,15 @@ impl Backups {
 
     pub(super) fn decode(from: &mut Decoder<'_>) -> Result<Backups, FormatError> {
         let (url, every_ms, keep, flags) = (from.text()?, from.u64()?, from.u32()?, from.u8()?);
-        let [is_one_moment, with_users, with_settings] = [0, 1, 2].map(|bit| flags >> bit & 1 != 0);
+        let flag = |bit: u8| flags >> bit & 1 != 0;
         Ok(Backups {
             url,
             every_ms,
             keep,
-            is_one_moment,
-            with_users,
-            with_settings,
+            is_per_region: flag(3),
+            without_users: flag(4),
+            without_settings: flag(5),
+            former_flags: [0, 1, 2].map(flag),
             due_ms: from.u64()?,
             completed_ms: from.u64()?,
             verified_ms: from.u64()?,

@@ -112,3 +112,6 @@ pub const FENCES_FROM: u32 = 9;
 
 /// Steps that expect a value, whatever its expiry.
 pub const ANY_EXPIRY_FROM: u32 = 9;
+
+/// Schedules of backups that are per region, or leave out users or settings.
+pub const SCHEDULE_OPTIONS_FROM: u32 = 10;

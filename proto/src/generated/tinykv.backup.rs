@@ -16,7 +16,11 @@ pub struct Manifest {
     /// Total size of the files that this backup added, in bytes.
     #[prost(uint64, tag = "5")]
     pub written_bytes: u64,
-    /// Present on request. Older releases skip it, and restore the keys.
+    /// How far the cluster's time, in which expiries are given, was behind the wall clock.
+    /// Negative if it was ahead.
+    #[prost(sint64, tag = "6")]
+    pub clock_lag_ms: i64,
+    /// Users and settings, unless they were left out. Older releases skip it, and restore the keys.
     #[prost(message, optional, tag = "16")]
     pub configuration: ::core::option::Option<super::placement::Configuration>,
     /// The id of the key that encrypts the stored manifest; 0: none. A reader sets it.
@@ -104,29 +108,37 @@ pub struct Pair {
 pub struct StartRequest {
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
+    /// Only stores before 0.2.0 read this, `with_users` and `with_settings`, and need them to do the same.
     #[prost(bool, tag = "2")]
     pub is_one_moment: bool,
     /// Only checks that this store can write to the place.
     #[prost(bool, tag = "3")]
     pub only_checks: bool,
-    /// The parts of `Manifest.configuration`; from cluster version 7.
     #[prost(bool, tag = "14")]
     pub with_users: bool,
     #[prost(bool, tag = "15")]
     pub with_settings: bool,
-    /// Leaves out the keys that have no region, no majority or no good replica.
+    /// Leaves out the keys that have no region, no majority or no good replica. Implies `is_per_region`.
     #[prost(bool, tag = "16")]
     pub skips_unavailable: bool,
     /// The id of a key that the store must have; 0: none.
     #[prost(fixed64, tag = "17")]
     pub key_id: u64,
+    /// Reads the raw keys of each region at its own time, and pauses no writes.
+    #[prost(bool, tag = "18")]
+    pub is_per_region: bool,
+    /// Leave out parts of `Manifest.configuration`. Below cluster version 7, a backup has neither.
+    #[prost(bool, tag = "19")]
+    pub without_users: bool,
+    #[prost(bool, tag = "20")]
+    pub without_settings: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}
 /// The progress of a backup.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Progress {
-    /// Empty if this process has started no backup.
+    /// Empty if this process has started no backup. A backup that starts again gets a new id.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -164,6 +176,18 @@ pub struct Progress {
     /// The id of the key that encrypts the backup; 0: none.
     #[prost(fixed64, tag = "15")]
     pub key_id: u64,
+    /// The id that `Start` returned, which stays when the backup starts again.
+    #[prost(string, tag = "16")]
+    pub first_id: ::prost::alloc::string::String,
+    /// The moment is fixed: the backup `id` has no write that begins from now on.
+    #[prost(bool, tag = "17")]
+    pub is_captured: bool,
+    /// The reason for each new start, oldest first.
+    #[prost(string, repeated, tag = "18")]
+    pub lost_moments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The most disk space that only the moment has occupied on any store, as far as it was reported.
+    #[prost(uint64, tag = "19")]
+    pub pinned_bytes_max: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportRegionRequest {
@@ -309,7 +333,7 @@ pub struct Tally {
     #[prost(uint64, tag = "6")]
     pub checksum: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MomentRequest {
     #[prost(uint64, tag = "1")]
     pub moment: u64,
@@ -318,16 +342,48 @@ pub struct MomentRequest {
     /// The backup's timestamp. 0 for a clone, for which transactions pause as well.
     #[prost(uint64, tag = "3")]
     pub timestamp: u64,
+    /// For `PAUSE`: the time after which the pause ends by itself. A store keeps it between 80 ms and 2 s.
+    #[prost(uint64, tag = "4")]
+    pub pause_limit_us: u64,
+    /// For `KEEP`: the regions whose snapshots are released.
+    #[prost(uint64, repeated, tag = "5")]
+    pub finished_regions: ::prost::alloc::vec::Vec<u64>,
+    /// For `PREPARE`: only regions that overlap this range take part. Absent for backups and clones.
+    #[prost(message, optional, tag = "6")]
+    pub range: ::core::option::Option<MomentRange>,
 }
-/// Empty except for `CAPTURE`.
+/// A range of routing keys. An empty end means unbounded.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MomentRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start_key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// The other regions take part too, but only report their committed transactions.
+    #[prost(bool, tag = "3")]
+    pub needs_all_records: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MomentResponse {
+    /// This and the next four fields are for `CAPTURE`.
     #[prost(message, repeated, tag = "1")]
     pub regions: ::prost::alloc::vec::Vec<super::super::metapb::Region>,
     #[prost(message, repeated, tag = "2")]
     pub committed: ::prost::alloc::vec::Vec<RawTransaction>,
     #[prost(uint64, tag = "3")]
     pub pause_us: u64,
+    /// The states of those regions whose state is known.
+    #[prost(message, repeated, tag = "4")]
+    pub stamps: ::prost::alloc::vec::Vec<Stamp>,
+    /// A key in the moment's range is locked by a transaction whose record is outside the range.
+    #[prost(bool, tag = "7")]
+    pub has_outside_records: bool,
+    /// For `KEEP`: the disk space that only the moment occupies, and the regions with the most of it,
+    /// largest first.
+    #[prost(uint64, tag = "5")]
+    pub pinned_bytes: u64,
+    #[prost(uint64, repeated, tag = "6")]
+    pub pinning_regions: ::prost::alloc::vec::Vec<u64>,
 }
 /// A transaction on raw keys that may still have locks.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -450,7 +506,7 @@ pub enum Step {
     Pause = 1,
     /// Takes the snapshot, ends the pause, and confirms the leaderships again.
     Capture = 2,
-    /// Keeps the snapshot for another minute.
+    /// Keeps the snapshot for another minute, except for the `finished_regions`.
     Keep = 3,
     Release = 4,
 }

@@ -1053,12 +1053,20 @@ pub struct BackupSchedule {
     /// Number of newest backups to keep; 0 keeps all.
     #[prost(uint32, tag = "3")]
     pub keep: u32,
+    /// What the backups have. Placement derives these three from the next three, and ignores them in a change.
     #[prost(bool, tag = "4")]
     pub is_one_moment: bool,
     #[prost(bool, tag = "15")]
     pub with_users: bool,
     #[prost(bool, tag = "16")]
     pub with_settings: bool,
+    /// As in `tinykv.backup.StartRequest`; from cluster version 10.
+    #[prost(bool, tag = "17")]
+    pub is_per_region: bool,
+    #[prost(bool, tag = "18")]
+    pub without_users: bool,
+    #[prost(bool, tag = "19")]
+    pub without_settings: bool,
 }
 /// Stored: the rows of placement's state that suit another cluster. An empty part is not included.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -178,9 +178,9 @@ impl Action for placement::BackupsRequest {
                 let every = humantime::format_duration(Duration::from_millis(it.every_ms));
                 let options = [
                     (it.keep > 0, &*format!(", keep {}", it.keep)),
-                    (it.is_one_moment, ", at one moment"),
-                    (it.with_users, ", include users"),
-                    (it.with_settings, ", include settings"),
+                    (it.is_per_region, ", per region"),
+                    (it.without_users, ", without users"),
+                    (it.without_settings, ", without settings"),
                 ];
                 let options = options.map(|(is_set, text)| if is_set { text } else { "" });
                 format!(

@@ -96,8 +96,13 @@ impl ClusterSnapshot {
             moment: self.id,
             step: step.into(),
             timestamp: self.timestamp,
+            ..MomentRequest::default()
         };
-        let calls = Vec::from_iter(self.stores.iter().map(|it| host.moment(*it, request)));
+        let calls = Vec::from_iter(
+            self.stores
+                .iter()
+                .map(|it| host.moment(*it, request.clone())),
+        );
         join_all(calls).await.into_iter().collect()
     }
 }

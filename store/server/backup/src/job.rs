@@ -55,11 +55,6 @@ pub struct Job {
 impl Job {
     /// Claims the backup location and allocates the backup's timestamp.
     pub async fn new(host: Arc<dyn Host>, request: &StartRequest) -> Result<Job, Error> {
-        if request.skips_unavailable && request.is_one_moment {
-            return Err(Error::Refused(
-                "a backup of one moment needs all regions".to_owned(),
-            ));
-        }
         let place = host.open(&request.url)?;
         place
             .keys()
@@ -73,7 +68,7 @@ impl Job {
         let manifest = Manifest {
             cluster_id,
             timestamp,
-            is_one_moment: request.is_one_moment,
+            is_one_moment: !request.is_per_region && !request.skips_unavailable,
             configuration: host.configuration(request).await?,
             ..Manifest::default()
         };

@@ -85,13 +85,11 @@ impl Backups {
                 && let Ok(turn) = Arc::clone(&self.backup_slot).try_acquire_owned()
             {
                 let request = StartRequest {
-                    skips_unavailable: false,
                     url: schedule.url,
-                    is_one_moment: schedule.is_one_moment,
-                    only_checks: false,
-                    key_id: 0,
-                    with_users: schedule.with_users,
-                    with_settings: schedule.with_settings,
+                    is_per_region: schedule.is_per_region,
+                    without_users: schedule.without_users,
+                    without_settings: schedule.without_settings,
+                    ..StartRequest::default()
                 };
                 if let Err(error) = self
                     .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))

@@ -64,7 +64,7 @@ impl BackupHost {
     /// Runs a backup, and returns its manifest unless it fails or its coordinator crashes.
     pub(crate) async fn back_up(self: &Arc<Self>) -> Option<Manifest> {
         let request = StartRequest {
-            is_one_moment: self.net.chance(5),
+            is_per_region: !self.net.chance(5),
             ..StartRequest::default()
         };
         let job = Job::new(Arc::<BackupHost>::clone(self), &request)

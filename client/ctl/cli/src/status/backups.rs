@@ -35,6 +35,7 @@ impl Backups {
                             is_one_moment,
                             with_users,
                             with_settings,
+                            ..
                         }| Schedule {
             url,
             every_ms,

@@ -80,6 +80,7 @@ impl Create {
             only_checks: false,
             key_id: Keys::load()?.first_id(),
             skips_unavailable: self.skip_unavailable,
+            ..StartRequest::default()
         };
         let (store, pb::Progress { id, key_id, .. }) = cluster.start(&request).await?;
         // A store of 0.1.4 names no key.
@@ -179,6 +180,7 @@ impl Schedule {
             is_one_moment: self.one_moment,
             with_users: self.parts.with_users,
             with_settings: self.parts.with_settings,
+            ..BackupSchedule::default()
         };
         let change = (self.off || self.url.is_some()).then_some(Change::Schedule(schedule));
         let answer = cluster
