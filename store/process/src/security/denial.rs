@@ -32,6 +32,12 @@ pub enum Denial {
     NotClusterProcess,
     #[error("user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`")]
     NoGrant { user: String, lacks: String },
+    #[error("a web page may not make this request")]
+    WebPage,
+    #[error(
+        "this process does not serve pages under that host name: use its address, or add the name to --allowed-hosts"
+    )]
+    UnknownHost,
 }
 
 impl Denial {
@@ -48,6 +54,8 @@ impl Denial {
             Denial::UnknownUser(_) => "unknown_user",
             Denial::NotClusterProcess => "no_process",
             Denial::NoGrant { .. } => "no_grant",
+            Denial::WebPage => "web_page",
+            Denial::UnknownHost => "unknown_host",
         }
     }
 
