@@ -10,8 +10,8 @@
 //! own packages cover what TiKV's protocol lacks: [`peer`] (Raft messages and snapshots between
 //! processes), [`placement`] (administration of the placement driver), [`store`] (additional store
 //! calls), [`security`] (users and certificates), [`check`] (replica consistency checks), `backup`
-//! (backups and clones), [`feed`] (change feeds), [`rebuild`] (rebuilding placement) and `explain`
-//! (diagnostics).
+//! (backups and clones), [`export`] (exports of one moment), [`feed`] (change feeds), [`rebuild`]
+//! (rebuilding placement) and `explain` (diagnostics).
 //!
 //! These rules keep old and new processes compatible:
 //!
@@ -52,7 +52,7 @@ pub const KEY_VIEW_ENCODED: &str = "encoded";
 pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
 
 pub use generated::tinykv::{
-    archive, backup, check, explain, feed, peer, placement, rebuild, security, store,
+    archive, backup, check, explain, export, feed, peer, placement, rebuild, security, store,
 };
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
 

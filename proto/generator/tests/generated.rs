@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to `proto`.
-const FILES: [&str; 18] = [
+const FILES: [&str; 19] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -20,6 +20,7 @@ const FILES: [&str; 18] = [
     "tinykv/backup.proto",
     "tinykv/check.proto",
     "tinykv/explain.proto",
+    "tinykv/export.proto",
     "tinykv/peer.proto",
     "tinykv/placement.proto",
     "tinykv/security.proto",

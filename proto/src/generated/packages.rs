@@ -36,6 +36,9 @@ pub mod tinykv {
     pub mod explain {
         include!("tinykv.explain.rs");
     }
+    pub mod export {
+        include!("tinykv.export.rs");
+    }
     pub mod feed {
         include!("tinykv.feed.rs");
     }

@@ -8,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tinykv_cluster::Node;
 use tinykv_command::steps::{Change, Step, StepList, When};
-use tinykv_proto::{kvrpcpb as pb, security, store};
+use tinykv_proto::{export, kvrpcpb as pb, security, store};
 use tinykv_tls::Channel;
 use tokio::time::Instant;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -57,6 +57,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Administrator, "tinykv.explain.Process", "Examine Timeline"),
     (Process, "tinykv.explain.Activity", "Sample"),
     (User, "tinykv.explain.Activity", "OldLocks"),
+    (Process, "tinykv.export.Export", "ReadRegion"),
     (Process, "tinykv.peer.Peer", "Deliver SendSnapshot"),
     (Process, "tinykv.placement.Members", "Greet Join Register"),
     (
@@ -178,6 +179,10 @@ pub(super) fn table() -> Vec<Row> {
         Reader Watch store::WatchRequest { start_key: "a/", end_key: "a0" }
         Administrator Watch store::WatchRequest { start_key: "a/" }
     });
+    all.extend(rows! { "tinykv.export.Export":
+        Reader Read export::ReadRequest { start_key: "a/", end_key: "a0" }
+        Administrator Read export::ReadRequest { start_key: "a/" }
+    });
     all.extend(rows! { "tinykv.security.Access":
         Administrator ChangePolicy security::ChangePolicyRequest { steps: r#"[{"add":{"user":"new"}}]"# }
     });
@@ -269,7 +274,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
 /// Returns the processes that serve an RPC.
 pub(super) fn servers(path: &str) -> &'static [Node] {
     match path.split(['.', '/']).rev().nth(1) {
-        Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus") => {
+        Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus" | "Export") => {
             &[Node::Store(0)]
         }
         Some("Rebuild") if !path.ends_with("Survey") => &[Node::Store(0)],

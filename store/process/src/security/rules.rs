@@ -24,6 +24,7 @@ impl RequiredAccess {
             ("/tinykv.peer.Peer" | "/tinykv.placement.Members" | "/tinykv.store.Bus", _)
             | ("/tinykv.store.Store", "RawLocking")
             | ("/tinykv.check.Check", "ReplicaSum")
+            | ("/tinykv.export.Export", "ReadRegion")
             | ("/tinykv.placement.Placement", "ReportLockWaits" | "Dashboard")
             | ("/tinykv.explain.Activity", "Sample")
             | ("/tinykv.rebuild.Rebuild", "Generation")
@@ -50,6 +51,7 @@ impl RequiredAccess {
             }
 
             ("/tikvpb.Tikv" | "/tinykv.store.Store" | "/tinykv.store.Changes", _)
+            | ("/tinykv.export.Export", "Read")
             | ("", "metrics")
             | ("/pd/api/v1", "regions")
             | ("/etcdserverpb.KV", "Range")
