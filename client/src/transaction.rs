@@ -33,6 +33,7 @@ mod destroy;
 mod history;
 mod inspect;
 mod open;
+mod range;
 mod scan;
 mod snapshot;
 

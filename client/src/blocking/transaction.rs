@@ -121,6 +121,24 @@ impl TransactionClient {
         self.worker.wait(async move { inner.get(key).await })
     }
 
+    /// See [`crate::TransactionClient::delete_range`].
+    pub fn delete_range(
+        &self,
+        lower: impl Into<Bytes>,
+        upper: impl Into<Bytes>,
+    ) -> Result<u64, TransactionError> {
+        let (inner, lower, upper) = (self.inner.clone(), lower.into(), upper.into());
+        self.worker
+            .wait(async move { inner.delete_range(lower, upper).await })
+    }
+
+    /// See [`crate::TransactionClient::delete_prefix`].
+    pub fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, TransactionError> {
+        let (inner, prefix) = (self.inner.clone(), prefix.into());
+        self.worker
+            .wait(async move { inner.delete_prefix(prefix).await })
+    }
+
     /// See [`crate::TransactionClient::snapshot`].
     #[inline]
     pub fn snapshot(&self) -> Result<Snapshot, TransactionError> {
@@ -239,6 +257,24 @@ impl Transaction {
         }
     }
 
+    /// See [`crate::Transaction::count`].
+    pub fn count(
+        &self,
+        lower: impl Into<Bytes>,
+        upper: impl Into<Bytes>,
+    ) -> Result<u64, TransactionError> {
+        let (inner, lower, upper) = (self.inner.share(), lower.into(), upper.into());
+        self.worker
+            .wait(async move { inner.count(lower, upper).await })
+    }
+
+    /// See [`crate::Transaction::count_prefix`].
+    pub fn count_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, TransactionError> {
+        let (inner, prefix) = (self.inner.share(), prefix.into());
+        self.worker
+            .wait(async move { inner.count_prefix(prefix).await })
+    }
+
     /// See [`crate::Transaction::get_for_update`].
     pub fn get_for_update(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let (inner, key) = (self.inner.share(), key.into());
@@ -266,6 +302,13 @@ impl Transaction {
     /// See [`crate::Transaction::delete`].
     pub fn delete(&self, key: impl Into<Bytes>) {
         self.inner.delete(key);
+    }
+
+    /// See [`crate::Transaction::delete_prefix`].
+    pub fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, TransactionError> {
+        let (inner, prefix) = (self.inner.share(), prefix.into());
+        self.worker
+            .wait(async move { inner.delete_prefix(prefix).await })
     }
 
     /// See [`crate::Transaction::commit`].
@@ -297,6 +340,24 @@ impl Snapshot {
     pub fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
         let inner = self.inner.clone();
         self.worker.wait(async move { inner.batch_get(keys).await })
+    }
+
+    /// See [`crate::Snapshot::count`].
+    pub fn count(
+        &self,
+        lower: impl Into<Bytes>,
+        upper: impl Into<Bytes>,
+    ) -> Result<u64, TransactionError> {
+        let (inner, lower, upper) = (self.inner.clone(), lower.into(), upper.into());
+        self.worker
+            .wait(async move { inner.count(lower, upper).await })
+    }
+
+    /// See [`crate::Snapshot::count_prefix`].
+    pub fn count_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, TransactionError> {
+        let (inner, prefix) = (self.inner.clone(), prefix.into());
+        self.worker
+            .wait(async move { inner.count_prefix(prefix).await })
     }
 
     /// See [`crate::Snapshot::scan`].

@@ -13,7 +13,8 @@ use crate::walk::{Direction, Walk};
 impl TransactionClient {
     /// Removes the keys in `start..end` with all their history. An empty bound means unbounded.
     /// This is not a transaction: the keys also disappear from older snapshots, and no other client
-    /// may use the range meanwhile. It takes one call per region, regardless of the number of keys.
+    /// may use the range meanwhile. It takes one call per region, regardless of the number of keys,
+    /// and needs an `admin` grant on the range.
     ///
     /// # Errors
     /// Keys in the regions before the failed one remain removed. The error is undetermined if the
