@@ -224,6 +224,10 @@ async fn complete(input: Outcome, global: &Global) -> Result<(), Failure> {
     }
 }
 
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 fn warn(warnings: &[String]) {
     for warning in warnings {
         output::print_note(&format!("warning: {warning}"));
@@ -329,6 +333,8 @@ struct Totals {
     resent: u64,
     /// Number of records that expired before they could be written.
     expired: u64,
+    /// Number of records that were left out because they are locks.
+    locks: u64,
     /// The prefix of the input that is fully written.
     done: WrittenPrefix,
     /// The first and last line of each range of undetermined records, for up to [`LINE_RANGES_MAX`]
@@ -346,6 +352,8 @@ struct Summary {
     not_written: u64,
     resent: u64,
     expired: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    locks: u64,
     /// The value of `--skip` that resumes this import.
     next_skip: u64,
     seconds: f64,
@@ -381,6 +389,7 @@ impl Totals {
                 self.add_written(record);
             }
         }
+        self.locks += batch.locks;
         self.resent += fate.resent;
         if self.undetermined_error.is_none() {
             self.undetermined_error.clone_from(&fate.undetermined_error);
@@ -479,6 +488,7 @@ impl Totals {
                 not_written: self.not_written,
                 resent: self.resent,
                 expired: self.expired,
+                locks: self.locks,
                 next_skip: self.done.records(),
                 seconds: took.as_secs_f64(),
             });
@@ -496,6 +506,12 @@ impl Totals {
             output::print_line(&format!(
                 "expired, not written: {}",
                 format_records(self.expired)
+            ));
+        }
+        if self.locks > 0 {
+            output::print_line(&format!(
+                "locks, not written: {}",
+                format_records(self.locks)
             ));
         }
         if self.not_written > 0 {

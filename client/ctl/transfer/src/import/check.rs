@@ -9,6 +9,7 @@ use tinykv_console::progress::{Progress, TransferStats, format_records};
 use tinykv_records::{Problem, UtcTime, WrittenRecord};
 use tokio::sync::mpsc;
 
+use super::is_zero;
 use super::read::{Batch, ReaderEvent};
 use crate::libraries;
 
@@ -28,6 +29,9 @@ pub(super) struct CheckReport {
     moved: TransferStats,
     /// Number of expired records, which are not written.
     expired: u64,
+    /// Number of records of locks, which are not written.
+    #[serde(skip_serializing_if = "is_zero")]
+    locks: u64,
     /// A description of the format in which the file was read.
     read_as: String,
     /// Signs that the file is incomplete or was misread.
@@ -94,6 +98,7 @@ impl CheckReport {
 
     fn add(&mut self, batch: &Batch, now: UtcTime) {
         self.text_bytes += batch.text_bytes;
+        self.locks += batch.locks;
         for record in &batch.records {
             if record.expires_at.is_some_and(|at| at <= now) {
                 self.expired += 1;
@@ -179,6 +184,12 @@ impl CheckReport {
             output::print_line(&format!(
                 "expired, not written: {}",
                 format_records(self.expired)
+            ));
+        }
+        if self.locks > 0 {
+            output::print_line(&format!(
+                "locks, not written: {}",
+                format_records(self.locks)
             ));
         }
         for title in &self.libraries {

@@ -8,6 +8,7 @@ use std::io::Read;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use tinykv_client::lock::is_lock_value;
 use tinykv_records::{Decompressed, FormatOptions, Lookahead, Outcome, Problem, Reader, Record};
 use tokio::sync::mpsc;
 
@@ -36,6 +37,8 @@ pub(super) struct Batch {
     /// Number of input records up to the last one that completes a value. An import can resume there.
     pub(super) end: u64,
     pub(super) records: Vec<Record>,
+    /// Number of input records that are not among `records`, because they are locks.
+    pub(super) locks: u64,
     /// Total size of the keys and values.
     pub(super) bytes: usize,
     /// Size of the input text in bytes, including skipped records that precede the batch.
@@ -58,6 +61,10 @@ impl Batch {
         self.bytes += record.key.len() + record.value.len();
         self.text_bytes += record.text_bytes as u64;
         self.records.push(record);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.locks == 0
     }
 
     fn is_full(&self) -> bool {
@@ -197,6 +204,16 @@ fn read(
                 (batch.before, batch.end) = (count, count);
                 return ControlFlow::Continue(());
             }
+            // A copy of a lock would revive it, or take it from its holder. Its expiry is not required,
+            // because older releases of `scan` have printed none.
+            Ok(record)
+                if !plan.is_transactional && !record.is_chunk && is_lock_value(&record.value) =>
+            {
+                count += 1;
+                batch.locks += 1;
+                batch.text_bytes += record.text_bytes as u64;
+                batch.end = complete;
+            }
             Ok(record) => {
                 count += 1;
                 batch.is_run = plan.forms_runs && run.extend(&record);
@@ -204,7 +221,7 @@ fn read(
                 batch.end = complete;
             }
             Err(problem) => {
-                if !batch.records.is_empty() {
+                if !batch.is_empty() {
                     send(ReaderEvent::Batch(std::mem::replace(
                         &mut batch,
                         Batch::after(complete),
@@ -228,7 +245,7 @@ fn read(
         ControlFlow::Continue(())
     });
     // Send errors are harmless: they only mean that the receiver was dropped.
-    if !batch.records.is_empty() {
+    if !batch.is_empty() {
         let _ = send(ReaderEvent::Batch(batch));
     }
     let _ = send(ReaderEvent::Layout(layout));
@@ -320,6 +337,20 @@ mod tests {
         let (batches, _) = all("a\tb\nc\td\n\ne\tf\n", plan);
         assert_eq!(lines(&batches), [4]);
         assert_eq!((batches[0].before, batches[0].text_bytes), (2, 12));
+    }
+
+    #[test]
+    fn locks_are_counted_and_left_out_of_raw_keys() {
+        let input = "a\tlock1 7 2 9 job\nb\tlock1 is text\nc\tlock1 7 2 9 job\n";
+        let (batches, _) = all(input, TO_THE_END);
+        assert_eq!(lines(&batches), [2]);
+        assert_eq!(batches.iter().map(|it| it.locks).sum::<u64>(), 2);
+        assert_eq!(batches.last().map(|it| it.end), Some(3));
+        let plan = ReaderOptions {
+            is_transactional: true,
+            ..TO_THE_END
+        };
+        assert_eq!(lines(&all(input, plan).0), [1, 2, 3]);
     }
 
     #[test]
