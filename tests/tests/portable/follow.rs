@@ -82,14 +82,19 @@ impl Process {
     }
 
     /// Presses Ctrl-C, and expects the move to complete with this warning.
-    pub(super) fn complete(mut self, warning: &str) {
+    pub(super) fn complete(self, warning: &str) {
+        self.complete_with(0, warning);
+    }
+
+    /// Like [`Process::complete`], with another exit code.
+    pub(super) fn complete_with(mut self, code: i32, warning: &str) {
         // SAFETY: the id is that of a child that has not been waited for.
         assert_eq!(
             unsafe { libc::kill(self.child.id().cast_signed(), libc::SIGINT) },
             0
         );
         self.wait_for("complete");
-        self.assert_exit(0, warning);
+        self.assert_exit(code, warning);
     }
 }
 

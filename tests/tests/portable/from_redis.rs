@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use tinykv_cluster::resp::{Answer, Connection};
 use tinykv_cluster::{Cluster, free_ports, skip};
 
+use super::files::spawn;
 use super::{LIBRARY, contents, fill, run, start};
 
 /// A server with the password `se/cret`, which ends with the test.
@@ -66,6 +67,8 @@ fn a_running_redis_is_imported() {
         assert_eq!(contents(&mut tinykv), contents(&mut redis));
     }
 
+    assert_writes_are_noticed(&cluster, &mut redis, &import);
+
     run(&mut redis, "SETRANGE huge 9000000 x; SET later 1 EX 1000");
     cluster.assert_refused(
         &import,
@@ -111,6 +114,38 @@ fn a_running_redis_is_imported() {
     ));
     let expiries = "HPEXPIRETIME k:hash FIELDS 2 f7 f8; HPEXPIRETIME k:~ FIELDS 2 a z";
     assert_eq!(run(&mut tinykv, expiries), run(&mut valkey, expiries));
+}
+
+/// Imports while a client writes, saves, or does both, and from a server that hides its counters.
+fn assert_writes_are_noticed(cluster: &Cluster, redis: &mut Connection, import: &str) {
+    for (commands, flag, is_complete) in [
+        ("INCR hits", "", false),
+        ("INCR hits", " --allow-writes", true),
+        ("INCR hits; SAVE", "", false),
+        ("GET hits; SAVE", "", true),
+    ] {
+        let mut child = spawn(cluster, &format!("{import}{flag}"));
+        while child.try_wait().expect("our child").is_none() {
+            run(redis, commands);
+        }
+        let ended = child.wait_with_output().expect("it has ended");
+        let is_reported =
+            String::from_utf8_lossy(&ended.stderr).contains("was written during the copy");
+        let expected = (Some(i32::from(!is_complete)), !is_complete);
+        assert_eq!(
+            (ended.status.code(), is_reported),
+            expected,
+            "{commands}: {ended:?}"
+        );
+    }
+    // A later server would load the file.
+    std::fs::remove_file(cluster.log_dir().join("dump.rdb")).expect("it was saved");
+    run(redis, "ACL SETUSER default -info");
+    cluster.assert_refused(
+        &format!("{import}/0"),
+        "does not show whether it was written",
+    );
+    run(redis, "ACL SETUSER default +info");
 }
 
 #[test]

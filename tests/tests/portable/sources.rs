@@ -46,7 +46,7 @@ fn a_current_redis_is_moved() {
     importer.wait_for("\"skipped\":false");
     run(&mut redis, "XADD once IDMP producer 1 * f v");
     importer.wait_for("\"skipped\":true");
-    importer.complete("the ids of producers");
+    importer.complete_with(1, "the ids of producers");
     assert_equal(&mut tinykv, &mut redis);
 
     run(
@@ -102,8 +102,8 @@ fn renamed_commands_are_applied_or_end_the_move() {
     assert_reports(
         &cluster,
         &format!("import redis://{address} --check"),
-        0,
-        "functions, if there are any",
+        1,
+        "functions are not imported",
     );
 }
 

@@ -54,6 +54,7 @@ use format_flags::FormatArgs;
 use input::Input;
 use outcome::BatchOutcome;
 use read::{Batch, ReaderEvent, ReaderOptions};
+use redis::OnWrite;
 use target::Target;
 use window::Window;
 use written_prefix::WrittenPrefix;
@@ -73,10 +74,11 @@ binary data; also the output of `etcdctl get -w json`.
 An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
 RDB: the snapshots of Redis and Valkey.
 Files compressed with gzip or zstd are decompressed.
-redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the keys of a running Redis; rediss:// uses TLS.
+redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the keys of a running Redis; rediss:// uses TLS. \
+Stop its writers first: the import exits with 1 if Redis was written meanwhile.
 
 A file is checked first, and nothing is written if it has an error. A pipe is written as it is read, \
-up to the first error. If a key occurs several times, its last record wins.")]
+up to the first error. If a key occurs several times, its last record wins. Records of locks are left out.")]
 pub struct Import {
     /// File to read, - for standard input, or the URL of a Redis server [default: -]
     #[arg(value_name = "FILE")]
@@ -91,6 +93,9 @@ pub struct Import {
     /// With --follow, first remove ALL raw keys and functions from the cluster, and start over
     #[arg(long, requires = "follow")]
     replace: bool,
+    /// Accept a copy of a Redis that was written meanwhile, such as a cache; it may lack keys and elements
+    #[arg(long, conflicts_with = "follow")]
+    allow_writes: bool,
     /// Number of leading records to skip; an interrupted import prints the number to resume from
     #[arg(
         long,
@@ -140,7 +145,7 @@ impl Import {
                 Box::pin(follow.run()).await
             };
         }
-        let start = |plan| source.start(self.reading.format_options(), plan);
+        let start = |plan| source.start(self.reading.format_options(), plan, self.on_write());
         let mut account = Totals::default();
         let mut text_bytes = None;
         if self.check || source.is_file() {
@@ -209,6 +214,15 @@ impl Import {
             Input::File { .. } => failure.with_line(&import.totals.resume_hint()),
             Input::Redis(_) => failure,
         })
+    }
+
+    fn on_write(&self) -> OnWrite {
+        match (self.allow_writes, self.check) {
+            (true, _) => OnWrite::Ignore,
+            // A check usually runs before the writers are stopped.
+            (false, true) => OnWrite::Warn,
+            (false, false) => OnWrite::Fail,
+        }
     }
 }
 

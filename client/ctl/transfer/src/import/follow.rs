@@ -283,7 +283,11 @@ impl Follower<'_> {
                     .map_err(|it| address.attribute(it))?;
                 self.checkpoint.remove().await?;
                 self.status.print(state, &self.position, 0, 0);
-                return Ok(());
+                return if self.position.has_skipped {
+                    Err(Failure::Quiet)
+                } else {
+                    Ok(())
+                };
             }
             self.maybe_print(state)?;
             if is_idle {

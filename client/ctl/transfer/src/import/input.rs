@@ -7,7 +7,7 @@ use tinykv_records::FormatOptions;
 use tokio::sync::mpsc;
 
 use super::read::{self, ReaderEvent, ReaderOptions};
-use super::redis::Server;
+use super::redis::{OnWrite, Server};
 use super::source::Source;
 use crate::redis::address::{Address, RedisArgs};
 
@@ -58,6 +58,7 @@ impl Input {
         &self,
         choices: FormatOptions,
         plan: ReaderOptions,
+        on_write: OnWrite,
     ) -> Result<mpsc::Receiver<ReaderEvent>, Failure> {
         match self {
             Input::File { source, name } => source
@@ -67,7 +68,7 @@ impl Input {
             Input::Redis(_) if plan.skip > 0 => Err(Failure::Refused(NO_SKIP.to_owned())),
             Input::Redis(address) => {
                 let server = Server::open(address).map_err(|it| address.attribute(it))?;
-                read::spawn(plan, |each| server.run(each))
+                read::spawn(plan, move |each| server.run(on_write, each))
                     .map_err(|error| Failure::Refused(error.to_string()))
             }
         }

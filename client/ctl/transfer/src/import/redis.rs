@@ -2,12 +2,14 @@
 //!
 //! Strings and small collections are read in pipelines. A second connection reads long collections page by
 //! page, under `WATCH`, so that a change between two pages is noticed. Such a collection gets no last record,
-//! and so is not published. Nothing is written to the server. [`snapshot`] makes the same records from RDB.
+//! and so is not published. A write to any other key is noticed at the end ([`writes`]). Nothing is written to
+//! the server. [`snapshot`] makes the same records from RDB.
 
 mod pages;
 pub(super) mod snapshot;
 mod stream;
 pub(super) mod survey;
+mod writes;
 
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
@@ -21,11 +23,20 @@ use crate::redis::address::Address;
 use crate::redis::connection::{self, Connection, Reply};
 use crate::redis::report::Report;
 use pages::{PAGE_BYTES, PAGE_ELEMENTS, Pages};
+use writes::WriteCounters;
 
 /// Number of keys in one pipeline. The server buffers all their values.
 const SCAN_COUNT: &[u8] = b"128";
 
 const REFUSED: &str = "keys that cannot be imported";
+
+/// What follows if a server is written while it is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnWrite {
+    Fail,
+    Warn,
+    Ignore,
+}
 
 /// A server that has accepted the login.
 pub(super) struct Server {
@@ -34,6 +45,8 @@ pub(super) struct Server {
     databases: Vec<Database>,
     /// Whether the server has `PEXPIRETIME`, which came with Redis 7.0.
     has_expiry_times: bool,
+    /// The server's counters before anything was read.
+    counters: WriteCounters,
     outcome: Outcome,
 }
 
@@ -60,6 +73,7 @@ impl Server {
     /// Connects, and finds the databases to read. This blocks.
     pub(super) fn open(address: &Address) -> Result<Server, Failure> {
         let (mut pipeline, mut pager) = (Connection::open(address)?, Connection::open(address)?);
+        let counters = WriteCounters::read(&mut pipeline)?;
         let databases = match address.database {
             Some(database) => vec![database],
             None => list_databases(&mut pipeline)?,
@@ -76,19 +90,21 @@ impl Server {
             pipeline,
             pager,
             databases,
+            counters,
             outcome,
         })
     }
 
     /// Passes all records to `each`. Keys that TinyKV cannot hold are skipped, and listed in the outcome.
-    pub(super) fn run(mut self, each: RecordSink<'_>) -> Outcome {
+    pub(super) fn run(mut self, on_write: OnWrite, each: RecordSink<'_>) -> Outcome {
         let mut output = Output::new(each);
         let mut databases = std::mem::take(&mut self.databases).into_iter();
         let read = databases.try_for_each(|it| self.read_database(it, &mut output));
+        let read = read.and_then(|()| self.check_writes(on_write));
         let is_whole = read.is_ok();
         let problems = [
-            read.err()
-                .map(|it| format!("{}: {it}", self.outcome.layout)),
+            read.unwrap_or_else(|it| Some(format!("{}: {it}", self.outcome.layout))),
+            self.outcome.left_out.take(),
             output.refused.describe(REFUSED),
             output
                 .changed
@@ -101,6 +117,22 @@ impl Server {
             let _ends_anyway = (output.each)(Err(Problem::at(0, None, problems.join("\n"))), false);
         }
         self.outcome
+    }
+
+    /// Returns the problem for which the import fails, if the server may have been written.
+    fn check_writes(&mut self, on_write: OnWrite) -> Result<Option<String>, Failure> {
+        if on_write == OnWrite::Ignore {
+            return Ok(None);
+        }
+        let problem = self.counters.check_unchanged(&mut self.pipeline)?;
+        let mut problem = problem.map(str::to_owned);
+        if on_write == OnWrite::Warn {
+            let warning = problem
+                .take()
+                .map(|it| format!("an import would fail: {it}"));
+            self.outcome.warnings.extend(warning);
+        }
+        Ok(problem)
     }
 
     fn read_database(

@@ -199,6 +199,11 @@ impl Info {
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
+
+    /// Returns all names and values.
+    pub(crate) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
+    }
 }
 
 impl Reply {

@@ -83,12 +83,17 @@ pub(crate) fn read_file(input: impl Read, each: RecordSink<'_>) -> Outcome {
     let read = read
         .map_err(|it| it.to_string())
         .and_then(|()| check_end(input));
-    assembler.finish(read.map_err(|it| {
+    let mut outcome = assembler.finish(read.map_err(|it| {
         format!(
             "the RDB file cannot be read at byte {}: {it}",
             position.get()
         )
-    }))
+    }));
+    // Each warning of a snapshot names missing data. A live move reports that only when it completes.
+    let mut missing = std::mem::take(&mut outcome.warnings);
+    missing.extend(outcome.left_out);
+    outcome.left_out = (!missing.is_empty()).then(|| missing.join("\n"));
+    outcome
 }
 
 fn check_end(input: impl Read) -> Result<(), String> {

@@ -72,14 +72,22 @@ pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failu
     Ok(warnings)
 }
 
-/// Adds the server's libraries of functions to an outcome, or a warning if it does not show them.
+/// Adds the server's libraries of functions to an outcome. If it does not show them, they are left out, or
+/// get a warning if their number is unknown too.
 pub(super) fn read_libraries(
     connection: &mut Connection,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     // `FUNCTION` may have been renamed.
     let has_functions = connection.has_command(b"FCALL")?;
+    let memory = connection.info("memory")?;
+    let has_libraries = memory
+        .field("number_of_libraries")
+        .is_some_and(|it| it != "0");
     match connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])? {
+        Reply::Error(error) if has_libraries => {
+            outcome.left_out = Some(format!("the server's functions are not imported: {error}"));
+        }
         Reply::Error(error) if error.contains("unknown command") && !has_functions => {}
         Reply::Error(error) => outcome.warnings.push(format!(
             "functions, if there are any, are not imported: {error}"
