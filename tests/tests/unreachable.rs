@@ -42,7 +42,7 @@ fn is_drained(mut cluster: Cluster, lost: Node, another: Node) {
     });
     let stores: Value = serde_json::from_str(&cluster.ctl_ok(&["store", "list"])).expect("JSON");
     let id = at(&stores, &nobody).expect("it is listed")["id"].to_string();
-    cluster.ctl_ok(&["store", "drain", &id]);
+    cluster.ctl_ok(&["store", "drain", &id, "--no-wait"]);
     listed(&|store| store["regions"] == 0);
     assert!(cluster.ctl_ok(&["get", "greeting"]).contains("hello"));
     cluster.ctl_ok(&["check"]);

@@ -79,7 +79,7 @@ async fn scheduling_is_explained_through_a_load_a_join_and_a_drain() {
         cluster.json(&format!("simulate remove-store {leaving}")),
         Instant::now(),
     );
-    cluster.json(&format!("store drain {leaving}"));
+    cluster.json(&format!("store drain {leaving} --no-wait"));
     until("drained", async || {
         cluster.json("store list")[0]["regions"] == 0
     })

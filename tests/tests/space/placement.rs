@@ -78,7 +78,7 @@ fn a_drain_that_labels_block_is_refused_or_reported() {
             .all(|it| store_field(&cluster, *it, "regions") == 6)
             && cluster.json("operator list") == serde_json::json!([])
     });
-    let drain = format!("store drain {}", stores[3]);
+    let drain = format!("store drain {} --no-wait", stores[3]);
     cluster.assert_refused(&drain, "allow no store for 6 of the new replicas");
 
     // The drain cannot finish early, because one of its targets is away.

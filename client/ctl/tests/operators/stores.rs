@@ -3,9 +3,9 @@
 use super::*;
 
 #[tokio::test]
-async fn drain_with_wait_shows_remaining_work_and_blockers() {
+async fn a_drain_waits_and_shows_remaining_work_and_blockers() {
     let fake = Fake::start().await;
-    let ran = fake.ctl(&["store", "drain", "9", "--wait"]).await;
+    let ran = fake.ctl(&["store", "drain", "9"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert_eq!(ran.out, "store 9 has left the cluster\n");
     let lines: Vec<&str> = ran.err.lines().collect();
@@ -24,7 +24,7 @@ async fn drain_with_wait_shows_remaining_work_and_blockers() {
 #[tokio::test]
 async fn a_drain_is_begun_cancelled_or_refused() {
     let fake = Fake::start().await;
-    let begun = fake.ctl(&["store", "drain", "9"]).await;
+    let begun = fake.ctl(&["store", "drain", "9", "--no-wait"]).await;
     assert_eq!(begun.code, Some(0), "{begun:?}");
     assert!(
         begun.out.starts_with("store 9 is being drained: 4 regions"),
@@ -47,7 +47,7 @@ async fn a_drain_is_begun_cancelled_or_refused() {
 #[tokio::test]
 async fn a_leader_eviction_is_started_cancelled_or_refused() {
     let fake = Fake::start().await;
-    let ran = fake.ctl(&["store", "evict-leader", "9", "--wait"]).await;
+    let ran = fake.ctl(&["store", "evict-leader", "9"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let left = |count| format!("store 9 still leads {count} regions");
     assert_eq!(ran.out, "store 9 leads no regions\n");
@@ -102,7 +102,7 @@ async fn regions_are_scattered_waited_for_and_refused() {
 async fn prefixes_are_kept_listed_and_released() {
     let fake = Fake::start().await;
     let kept = fake.ctl(&["region", "keep", "user:"]).await;
-    assert_eq!(kept.code, Some(0), "{kept:?}");
+    assert_eq!(kept.code, Some(1), "{kept:?}");
     assert_eq!(kept.out, " PREFIX  REGIONS\n user:   2,4\n", "{kept:?}");
     assert!(kept.err.contains("region merge 2 4"), "{kept:?}");
     let ended = fake.ctl(&["region", "keep", "user:", "--end"]).await;
@@ -218,7 +218,7 @@ async fn a_member_is_removed_by_name_or_refused() {
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(refused.err.contains("lose its quorum"), "{refused:?}");
     let fake = Fake::start().await;
-    let ran = fake.ctl(&["member", "remove", "old", "--wait"]).await;
+    let ran = fake.ctl(&["member", "remove", "old"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert!(ran.out.starts_with("old is removed"), "{ran:?}");
     assert_eq!(ran.err, "old is leaving\n");

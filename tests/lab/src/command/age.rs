@@ -155,10 +155,12 @@ impl Fleet {
         let node = Node::Store(DISKS_MIB.len() + visit);
         match day % VISIT_DAYS {
             0 => self.add_store(node, VISITOR_DISKS_MIB[visit % VISITOR_DISKS_MIB.len()])?,
-            2 => drop(
-                self.cluster
-                    .ctl_ok(&["store", "drain", self.cluster.address(node)]),
-            ),
+            2 => drop(self.cluster.ctl_ok(&[
+                "store",
+                "drain",
+                self.cluster.address(node),
+                "--no-wait",
+            ])),
             4 => {
                 tokio::time::timeout(TIME_MAX, self.cluster.wait_for_exit(node))
                     .await

@@ -11,7 +11,7 @@ use tinykv_placement::view::StoreState;
 use tinykv_proto::placement::{DrainRequest, Leaving};
 
 use super::simulate::{Change, forecast};
-use super::wait::{Stage, poll_until_done};
+use super::wait::{DefaultWait, Stage, poll_until_done};
 use crate::store_ref::StoreRef;
 
 /// Flags of `store drain`.
@@ -20,9 +20,8 @@ pub(crate) struct Drain {
     /// Store id or address
     #[arg(value_name = "STORE")]
     store: StoreRef,
-    /// Wait until the store has left the cluster and show the progress, up to --timeout
-    #[arg(long)]
-    wait: bool,
+    #[command(flatten)]
+    waiting: DefaultWait,
     /// Only show what would move
     #[arg(long)]
     dry_run: bool,
@@ -58,7 +57,7 @@ impl Drain {
         }
         let link = global.link();
         let mut progress = request_drain(&link, id, Leaving::Begin).await?;
-        if self.wait {
+        if self.waiting.waits() {
             let not_yet = format!("store {id} has not left");
             let look = async || request_drain(&link, id, Leaving::Look).await;
             let stage = Progress::stage;

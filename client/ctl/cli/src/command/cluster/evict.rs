@@ -8,7 +8,7 @@ use tinykv_console::global::Global;
 use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
 
 use super::simulate::{Change, forecast};
-use super::wait::{Stage, poll_until_done};
+use super::wait::{DefaultWait, Stage, poll_until_done};
 use crate::store_ref::StoreRef;
 
 /// Flags of `store evict-leader`.
@@ -17,9 +17,8 @@ pub(crate) struct EvictLeader {
     /// Store id or address
     #[arg(value_name = "STORE")]
     store: StoreRef,
-    /// Wait until no leader is left on the store and show the progress, up to --timeout
-    #[arg(long)]
-    wait: bool,
+    #[command(flatten)]
+    waiting: DefaultWait,
     /// Only show what would move
     #[arg(long)]
     dry_run: bool,
@@ -50,7 +49,7 @@ impl EvictLeader {
         }
         let link = global.link();
         let mut progress = request_eviction(&link, id, Eviction::Begin).await?;
-        if self.wait {
+        if self.waiting.waits() {
             let not_yet = format!("store {id} still leads regions");
             let look = async || request_eviction(&link, id, Eviction::Look).await;
             let stage = Progress::stage;

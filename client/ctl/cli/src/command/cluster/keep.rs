@@ -13,7 +13,7 @@ use tinykv_records::text;
 #[command(after_help = "\
 Keys in one region can be changed atomically, for example with Redis's MULTI and EXEC. A region is \
 never split within a kept prefix, however large it grows. If the prefix already spans several regions, \
-they remain until they are merged. Keys with the same tag in braces, such as user:{42}:name, stay \
+they remain until they are merged, and the exit code is 1. Keys with the same tag in braces, such as user:{42}:name, stay \
 together without this command.")]
 pub(crate) struct Keep {
     /// Key prefix, in the format of --format [default: list the kept prefixes]
@@ -52,6 +52,7 @@ impl Keep {
             (Some(_), false) => Keeping::Begin,
             (Some(_), true) => Keeping::End,
         };
+        let name = text::escaped(&prefix);
         let request = KeepPrefixRequest {
             header: None,
             keeping: keeping.into(),
@@ -68,17 +69,17 @@ impl Keep {
             let regions: Vec<String> = kept.region_ids.iter().map(u64::to_string).collect();
             vec![text::truncate_key(&kept.prefix), regions.join(",")]
         });
-        let parted = kept.iter().find(|kept| kept.region_ids.len() > 1);
+        let is_parted = |it: &&PrefixRow| it.prefix == name && it.region_ids.len() > 1;
         if keeping == Keeping::Begin
-            && let Some(PrefixRow { prefix, region_ids }) = parted
+            && let Some(PrefixRow { prefix, region_ids }) = kept.iter().find(is_parted)
         {
-            output::print_note(&format!(
-                "the keys of `{prefix}` span {} regions: merge them with `tinykv-ctl region merge {} \
-                 {}` and so on",
+            return Err(Failure::Refused(format!(
+                "the keys of `{prefix}` are split no further, but span {} regions already: merge them with \
+                 `tinykv-ctl region merge {} {}` and so on",
                 region_ids.len(),
                 region_ids[0],
                 region_ids[1]
-            ));
+            )));
         }
         Ok(())
     }

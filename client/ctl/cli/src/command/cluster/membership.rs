@@ -9,7 +9,7 @@ use tinykv_console::profile::address_from_url;
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{ChangeMembersRequest, MemberStanding, MemberStatus, NewMember};
 
-use super::wait::{Stage, poll_until_done};
+use super::wait::{DefaultWait, Stage, poll_until_done};
 
 /// Flags of `member add`.
 #[derive(Clone, Debug, clap::Args)]
@@ -35,9 +35,8 @@ pub(crate) struct Remove {
     /// Member name or id
     #[arg(value_name = "MEMBER")]
     member: String,
-    /// Wait until the member has left the Raft group, up to --timeout
-    #[arg(long)]
-    wait: bool,
+    #[command(flatten)]
+    waiting: DefaultWait,
 }
 
 /// The subcommands of `member leader`.
@@ -137,7 +136,7 @@ impl Remove {
         // Safe to retry: removing a removed member changes nothing.
         let mut seats = change_members(&link, Some(Change::Remove(seat.id))).await?;
         let name = member_name(seat);
-        if self.wait {
+        if self.waiting.waits() {
             let not_yet = format!("{name} has not left");
             let id = seat.id;
             let stage = |seats: &Vec<GroupMember>| {
@@ -150,9 +149,13 @@ impl Remove {
             let look = async || change_members(&link, None).await;
             seats = poll_until_done(global, &not_yet, "member list", seats, stage, look).await?;
         }
-        let sentence = format!(
-            "{name} is removed; its process ends by itself, its data directory may be deleted"
-        );
+        let sentence = if seats.iter().any(|it| it.id == seat.id) {
+            format!("{name} is leaving; keep it running until `member list` no longer shows it")
+        } else {
+            format!(
+                "{name} is removed; its process ends by itself, its data directory may be deleted"
+            )
+        };
         global.show(&seats, &sentence);
         Ok(())
     }

@@ -13,6 +13,24 @@ use tokio::time::{Instant, sleep};
 /// Interval at which the placement driver is polled for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The flags of a command after which an operator may switch a process off. Such a command waits by default.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct DefaultWait {
+    /// Wait for the result and show the progress, up to --timeout; this is the default, and an
+    /// interruption ends only the waiting
+    #[arg(long, overrides_with = "no_wait")]
+    wait: bool,
+    /// Exit as soon as the change has begun
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl DefaultWait {
+    pub(crate) fn waits(self) -> bool {
+        self.wait || !self.no_wait
+    }
+}
+
 /// The state of the awaited operation.
 pub(crate) enum Stage {
     /// The operation has finished.
