@@ -21,9 +21,9 @@ pub(super) struct Locks {
     /// Only locks of transactions that started at least TIME ago, such as 10s
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     older_than: Duration,
-    /// Maximum number of locks
-    #[arg(long, value_name = "N", default_value_t = LIMIT)]
-    limit: usize,
+    /// Maximum number of locks [default: 1000, and exit code 1 if there are more]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -73,7 +73,11 @@ impl Locks {
         global: &Global,
         client: &TransactionClient,
     ) -> Result<(), Failure> {
-        let locks = client.locks(self.older_than, self.limit).await?;
+        let mut locks = client
+            .locks(self.older_than, self.limit.unwrap_or(LIMIT + 1))
+            .await?;
+        let is_cut = self.limit.is_none() && locks.len() > LIMIT;
+        locks.truncate(self.limit.unwrap_or(LIMIT));
         let printed = locks.iter().map(|lock| LockRow::new(global.format, lock));
         let printed: Vec<LockRow> = printed.collect();
         let header = [
@@ -97,6 +101,11 @@ impl Locks {
                 lock.state.clone(),
             ]
         });
+        if is_cut {
+            return Err(Failure::Refused(format!(
+                "there are more than {LIMIT} locks; choose their number with --limit"
+            )));
+        }
         Ok(())
     }
 }
