@@ -1,6 +1,7 @@
 //! The flags that select a range of keys.
 
 use bytes::Bytes;
+use tinykv_records::text::escaped;
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -42,9 +43,25 @@ impl Range {
                 let end = prefix_end(&prefix);
                 Ok((prefix, end))
             }
-            None => Ok((parse(&self.from)?, parse(&self.to)?)),
+            None => {
+                let (from, to) = (parse(&self.from)?, parse(&self.to)?);
+                check_order(&from, &to)?;
+                Ok((from, to))
+            }
         }
     }
+}
+
+/// Refuses a range that ends before it starts, because its empty result would look like an answer.
+pub fn check_order(start: &[u8], end: &[u8]) -> Result<(), Failure> {
+    if end.is_empty() || start <= end {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "the range ends before it starts: give the lower key first, as in `{}` to `{}`",
+        escaped(end),
+        escaped(start)
+    )))
 }
 
 /// Returns the exclusive end of the range that holds only `key`.

@@ -4,6 +4,7 @@ use clap::Subcommand;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
+use tinykv_console::range::check_order;
 use tinykv_keys::Bounds;
 use tinykv_placement::key_spaces::{BoundName, is_built_in, name_bounds};
 use tinykv_records::text;
@@ -139,7 +140,15 @@ impl List {
             None => None,
         };
         let (from, to) = (parse(self.from)?, parse(self.to)?);
+        if let Some((from, to)) = from.as_ref().zip(to.as_ref()) {
+            check_order(from, to)?;
+        }
         let mut overview = overview_with_regions(&global.link()).await?;
+        if let Some(id) = store.filter(|id| overview.stores.iter().all(|it| it.id != *id)) {
+            return Err(Failure::Refused(format!(
+                "there is no store {id}; see `store list`"
+            )));
+        }
         overview.warn_before(global.output());
         let is_filtered = from.is_some() || to.is_some() || store.is_some() || self.incomplete;
         let folds = global.output() == Output::Table && !self.all && !is_filtered;
