@@ -5,6 +5,7 @@ mod files;
 mod follow;
 mod from_redis;
 mod functions;
+mod ranges;
 mod sources;
 mod strings;
 mod to_redis;

@@ -74,6 +74,9 @@ impl RawClient {
 
     /// Computes a checksum of the pairs in `lower..upper`. An empty `upper` means unbounded. Each
     /// region contributes its state at the time it was read.
+    ///
+    /// The pairs are those of a scan, so Redis's collections are not among them; the range has some if
+    /// [`RawClient::count`] exceeds [`Checksum::keys`]. `tinykv-ctl checksum` covers them.
     pub async fn checksum(
         &self,
         lower: impl Into<Bytes>,

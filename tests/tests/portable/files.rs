@@ -33,6 +33,8 @@ fn collections_round_trip_through_an_export() {
         cluster.assert_refused(&format!("export --file {name}"), "is a Redis stream");
         assert!(!cluster.log_dir().join(name).exists());
     }
+    let sum = cluster.json("checksum");
+    assert_eq!(sum["keys"], KEYS);
     for name in ["all.jsonl", "all.json.zst"] {
         cluster.ctl_ok(&["export", "--file", name]);
         cluster.ctl_ok(&["del", "--prefix", "", "--yes"]);
@@ -43,11 +45,13 @@ fn collections_round_trip_through_an_export() {
         cluster.ctl_ok(&["import", name]);
         assert_eq!(contents(&mut redis), before);
         assert_eq!(export(&cluster), exported);
+        assert_eq!(cluster.json("checksum"), sum);
     }
     cluster.assert_refused("import --txn all.jsonl", "cannot hold collections");
 
     // The sixth record is the second of the list.
     run(&mut redis, "LTRIM k:list 0 99");
+    assert_ne!(cluster.json("checksum")["crc64_xor"], sum["crc64_xor"]);
     for command in ["import", "import --check"] {
         cluster.assert_refused(&format!("{command} --skip 5 all.jsonl"), "use --skip 4");
     }
@@ -60,8 +64,17 @@ fn collections_round_trip_through_an_export() {
         2
     );
     assert_eq!(cluster.json("count")["count"], KEYS);
-    let note = cluster.ctl(&["scan"]).stderr;
-    assert!(String::from_utf8_lossy(&note).contains("Redis collections or were just written: 8"));
+    for line in ["scan", "scan --reverse --limit 2", "get k: --prefix"] {
+        cluster.assert_refused(line, "Redis collections are not shown");
+    }
+    assert_eq!(
+        cluster.ctl_ok(&["scan", "--prefix", "k:p", "-o", "table"]),
+        "k:plain\ttext\n"
+    );
+    assert_eq!(
+        cluster.ctl_ok(&["scan", "k:p", "--limit", "1", "-o", "table"]),
+        "k:plain\ttext\n"
+    );
 
     let mut watcher = spawn(&cluster, "watch w --prefix --limit 2 -o json");
     let mut notes = BufReader::new(watcher.stderr.take().expect("piped")).lines();

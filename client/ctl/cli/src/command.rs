@@ -14,7 +14,7 @@ mod waiting;
 use std::ffi::OsString;
 
 use clap::{FromArgMatches, Parser, Subcommand};
-use tinykv_transfer::{Export, Import};
+use tinykv_transfer::{Checksum, Export, Import};
 
 pub(crate) use help::hint;
 
@@ -23,7 +23,7 @@ use crate::playground::{self, PlaygroundArgs, ReportFormat};
 use backups::{archive, backup, clone, restore, standby};
 use cluster::{config, log_level, member, operator, recover, region, rule, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
-use keys::{data, lifetime, lock, txn, update, watch};
+use keys::{data, lifetime, lock, scan, txn, update, watch};
 use security::{auth, cert, profile, role, user};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
@@ -69,13 +69,13 @@ enum Command {
     #[command(visible_alias = "delete")]
     Del(data::Del),
     /// Print keys and values in order
-    Scan(data::Scan),
+    Scan(scan::Scan),
     /// Print writes to keys as they happen
     Watch(watch::Watch),
     /// Count keys
     Count(data::Count),
     /// Compute a checksum of keys and values
-    Checksum(data::Checksum),
+    Checksum(Checksum),
     /// Compare and swap: write a key only if it has the expected value
     Cas(data::Cas),
     #[command(flatten)]

@@ -46,6 +46,7 @@ pub use escapes::Backslash;
 pub use json::WrittenRecord;
 pub use key_list::read_keys;
 pub use reader::{Decompressed, Lookahead, Outcome, Reader};
+pub use tsv::write_expiry_cell;
 pub use utc_time::UtcTime;
 pub use writer::{FileFormat, Writer};
 

@@ -23,10 +23,15 @@ pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Op
         pair.into_bytes()
     });
     if let Some(moment) = expires_at {
-        line.push(b'\t');
-        line.extend_from_slice(EXPIRES_AT);
-        line.extend(moment.to_string().into_bytes());
+        write_expiry_cell(line, moment);
     }
+}
+
+/// Appends the third cell, the record's expiry, to a TSV line.
+pub fn write_expiry_cell(line: &mut Vec<u8>, expires_at: UtcTime) {
+    line.push(b'\t');
+    line.extend_from_slice(EXPIRES_AT);
+    line.extend(expires_at.to_string().into_bytes());
 }
 
 /// Encodes a key. Its first character is escaped as `\xNN` if the key could be mistaken for a

@@ -10,7 +10,7 @@
 //! names a Redis server (`redis`).
 
 mod live;
-mod raw;
+pub(crate) mod raw;
 mod redis;
 mod sink;
 mod stopped;
@@ -229,7 +229,7 @@ impl Export {
     }
 }
 
-enum CopyError {
+pub(crate) enum CopyError {
     /// The records could not be read, or the output format or the server cannot take them.
     Read(Failure),
     Write(io::Error),

@@ -38,6 +38,15 @@ pub struct Checksum {
     pub bytes: u64,
 }
 
+impl Checksum {
+    /// Adds a pair.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.checksum ^= crc64([key, value]);
+        self.pairs += 1;
+        self.bytes += (key.len() + value.len()) as u64;
+    }
+}
+
 impl View<'_> {
     /// Scans the live keys of each range in turn, clamping each range to the region.
     pub fn batch_scan(
@@ -76,9 +85,7 @@ impl View<'_> {
                     if value.collection.is_some() {
                         return ScanControl::Continue;
                     }
-                    sum.checksum ^= crc64([key, &value.payload]);
-                    sum.pairs += 1;
-                    sum.bytes += (key.len() + value.payload.len()) as u64;
+                    sum.add(key, &value.payload);
                     ScanControl::Continue
                 },
             )?;

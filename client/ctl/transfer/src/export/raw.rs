@@ -24,7 +24,7 @@ const CALL_KEYS_MAX: usize = 128;
 type StringRecord = (Bytes, Bytes, Option<UtcTime>);
 
 /// The receiver of exported keys.
-pub(super) trait Destination {
+pub(crate) trait Destination {
     /// Adds a string.
     fn add(
         &mut self,
@@ -47,7 +47,7 @@ struct Exporter<'a> {
 }
 
 /// Writes the strings and collections of a range, in key order.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     client: &Client,
     range: Scan,
     destination: &mut dyn Destination,

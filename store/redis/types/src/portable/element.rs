@@ -133,7 +133,7 @@ impl Element {
     }
 
     /// Returns the element's byte strings, in the order of its fields.
-    pub(super) fn strings(&self) -> impl Iterator<Item = &Bytes> {
+    pub fn strings(&self) -> impl Iterator<Item = &Bytes> {
         let (first, rest) = match self {
             Element::Stream { .. } => (None, &[][..]),
             Element::Entry { words, .. } => (None, &words[..]),

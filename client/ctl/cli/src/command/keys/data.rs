@@ -1,22 +1,22 @@
-//! `put get del scan count checksum cas`.
+//! `put get del count cas`.
 
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde_json::json;
-use tinykv_client::walk::Direction;
 use tinykv_client::{Condition, PutOptions, RawClient, ReadFrom, Scan as ScanRequest, SwapExpiry};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output::{self, JsonArray};
 use tinykv_console::range::{Range, key_end, prefix_end};
-use tinykv_records::text::Format;
-use tinykv_records::{WrittenRecord, write_line};
+use tinykv_records::WrittenRecord;
+use tinykv_records::text::{Format, escaped};
 
 use super::other_space::KeySpace;
+use super::{scan, txn};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Put {
@@ -65,7 +65,7 @@ impl Put {
 
 /// The replica that serves a read.
 #[derive(Debug, clap::Args)]
-struct Replica {
+pub(super) struct Replica {
     /// Read from the nearest replica instead of the leader
     #[arg(long)]
     nearest: bool,
@@ -75,7 +75,7 @@ struct Replica {
 }
 
 impl Replica {
-    fn connect(&self, global: &Global) -> RawClient {
+    pub(super) fn connect(&self, global: &Global) -> RawClient {
         global.raw_client().reading_from(match self.max_staleness {
             Some(bound) => ReadFrom::NearestWithin(bound),
             None if self.nearest => ReadFrom::Nearest,
@@ -134,6 +134,7 @@ impl Get {
             }
         };
         let first = keys[0].clone();
+        let mut completeness = Ok(());
         for key in keys {
             if !self.prefix {
                 let value = if self.keys_only || self.count_only {
@@ -154,7 +155,15 @@ impl Get {
                 limit: self.limit,
                 ..ScanRequest::default()
             };
-            scan_each(&client, request, &mut print).await?;
+            if self.count_only {
+                let no_choice = KeyKind::default();
+                let checked = no_choice.require_choice(global, &request.lower, &request.upper);
+                let advice = "`tinykv-ctl count --prefix` has these flags";
+                checked.await.map_err(|it| it.with_line(advice))?;
+            }
+            let omitted =
+                scan::for_each(&client, request, |key, value, _| print(key, value)).await?;
+            completeness = completeness.and(omitted.check());
         }
         if self.count_only {
             global.print_result(&json!({ "count": found }), &found.to_string());
@@ -169,6 +178,7 @@ impl Get {
             };
             KeySpace::Transactional.suggest(global, first, upper).await;
         }
+        completeness?;
         if missing > 0 || (found == 0 && !self.count_only) {
             return Err(Failure::Quiet);
         }
@@ -190,91 +200,83 @@ pub(crate) struct Del {
     /// Only count the keys
     #[arg(long, group = "sure")]
     dry_run: bool,
+    #[command(flatten)]
+    kind: KeyKind,
 }
 
 impl Del {
-    /// Deletes the keys and prints how many existed. With `--prefix`, the keys are counted just
-    /// before the deletion.
+    /// Deletes the keys and prints how many existed.
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        if let Some(behind) = &self.prefix {
-            // Users of etcdctl put the key before the flag.
-            let (([prefix], []) | ([], [prefix])) = (&behind[..], &self.keys[..]) else {
-                return Err(Failure::Refused(
-                    "--prefix takes exactly one key".to_owned(),
-                ));
-            };
-            let lower = global.parse_key(prefix)?;
-            let upper = prefix_end(&lower);
-            let client = global.raw_client();
-            let count = client.count(lower.clone(), upper.clone()).await?;
-            if !self.dry_run {
-                client.delete_range(lower, upper).await?;
+        let count = match &self.prefix {
+            None => self.delete_keys(global).await?,
+            Some(behind) => {
+                // Users of etcdctl put the key before the flag.
+                let (([prefix], []) | ([], [prefix])) = (&behind[..], &self.keys[..]) else {
+                    return Err(Failure::Refused(
+                        "--prefix takes exactly one key".to_owned(),
+                    ));
+                };
+                self.delete_prefix(global, global.parse_key(prefix)?)
+                    .await?
             }
-            global.print_result(&json!({ "deleted": count }), &count.to_string());
-            return Ok(());
-        }
-        let keys = global.parse_keys(&self.keys)?;
-        let client = global.raw_client();
-        let count = if self.dry_run {
-            count_existing(&client, keys).await?
-        } else {
-            client.remove(keys).await?
         };
         global.print_result(&json!({ "deleted": count }), &count.to_string());
         Ok(())
     }
-}
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Scan {
-    #[command(flatten)]
-    range: Range,
-    /// Maximum number of keys
-    #[arg(long, value_name = "N")]
-    limit: Option<u64>,
-    /// Print in descending order
-    #[arg(long)]
-    reverse: bool,
-    /// Print keys only
-    #[arg(long)]
-    keys_only: bool,
-    #[command(flatten)]
-    replica: Replica,
-}
+    async fn delete_keys(&self, global: &Global) -> Result<u64, Failure> {
+        let keys = global.parse_keys(&self.keys)?;
+        if !self.kind.txn {
+            return self.delete_raw_keys(global, keys).await;
+        }
+        let client = self.kind.connect(global).await?;
+        if self.dry_run {
+            return Ok(client.snapshot().await?.batch_get(keys).await?.len() as u64);
+        }
+        let count = txn::delete_keys(&client, &keys).await?;
+        client.settle().await;
+        Ok(count)
+    }
 
-impl Scan {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (lower, upper) = self.range.bounds(global)?;
-        let request = ScanRequest {
-            lower,
-            upper,
-            direction: if self.reverse {
-                Direction::Reverse
-            } else {
-                Direction::Forward
-            },
-            keys_only: self.keys_only,
-            limit: self.limit,
+    /// Without `--raw`, fails if it has missed a key and one of the keys is transactional.
+    async fn delete_raw_keys(&self, global: &Global, keys: Vec<Bytes>) -> Result<u64, Failure> {
+        let client = global.raw_client();
+        let count = if self.dry_run {
+            count_existing(&client, keys.clone()).await?
+        } else {
+            client.remove(keys.clone()).await?
         };
-        let mut array = JsonArray::default();
-        let mut empty_range = Some((request.lower.clone(), request.upper.clone()));
-        let print = |key: &Bytes, value: &Bytes| {
-            empty_range = None;
-            let value = (!self.keys_only).then_some(&value[..]);
-            if global.wants_json() {
-                array.push(&WrittenRecord::new(key, value, None));
-            } else {
-                output::print_bytes(&format_scan_line(global.format, key, value));
-            }
-        };
-        scan_each(&self.replica.connect(global), request, print).await?;
-        if let Some((lower, upper)) = empty_range {
-            KeySpace::Transactional.suggest(global, lower, upper).await;
+        if self.kind.raw || count == keys.len() as u64 {
+            return Ok(count);
         }
-        if global.wants_json() {
-            array.end();
+        let snapshot = self.kind.connect(global).await?.snapshot().await?;
+        match snapshot.batch_get(keys).await?.first() {
+            None => Ok(count),
+            Some((key, _)) => Err(Failure::Refused(format!(
+                "{} is a transactional key, which only --txn deletes; --raw ignores it. Raw keys found: {count}",
+                escaped(key)
+            ))),
         }
-        Ok(())
+    }
+
+    /// Raw keys are counted just before their deletion.
+    async fn delete_prefix(&self, global: &Global, lower: Bytes) -> Result<u64, Failure> {
+        let upper = prefix_end(&lower);
+        self.kind.require_choice(global, &lower, &upper).await?;
+        if self.dry_run {
+            return count_range(global, &self.kind, lower, upper).await;
+        }
+        if self.kind.txn {
+            let client = self.kind.connect(global).await?;
+            let deleted = client.delete_range(lower, upper).await;
+            client.settle().await;
+            let advice = "some of the keys may be deleted; run the command again";
+            return deleted.map_err(|it| Failure::from(it).with_line(advice));
+        }
+        let client = global.raw_client();
+        let count = client.count(lower.clone(), upper.clone()).await?;
+        client.delete_range(lower, upper).await?;
+        Ok(count)
     }
 }
 
@@ -282,47 +284,16 @@ impl Scan {
 pub(crate) struct Count {
     #[command(flatten)]
     range: Range,
+    #[command(flatten)]
+    kind: KeyKind,
 }
 
 impl Count {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
-        let count = global.raw_client().count(lower, upper).await?;
+        self.kind.require_choice(global, &lower, &upper).await?;
+        let count = count_range(global, &self.kind, lower, upper).await?;
         global.print_result(&json!({ "count": count }), &count.to_string());
-        Ok(())
-    }
-}
-
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Two ranges with the same keys and values have the same checksum, whatever their regions. Redis's \
-collections are left out.")]
-pub(crate) struct Checksum {
-    #[command(flatten)]
-    range: Range,
-}
-
-/// The output of `checksum`.
-#[derive(Debug, Serialize)]
-struct ChecksumOutput {
-    /// Sixteen hexadecimal digits.
-    crc64_xor: String,
-    keys: u64,
-    bytes: u64,
-}
-
-impl Checksum {
-    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (lower, upper) = self.range.bounds(global)?;
-        let sum = global.raw_client().checksum(lower, upper).await?;
-        let sum = ChecksumOutput {
-            crc64_xor: format!("{:016x}", sum.crc64_xor),
-            keys: sum.keys,
-            bytes: sum.bytes,
-        };
-        let size = output::format_size(sum.bytes);
-        let sentence = format!("{} over {} keys, {size}", sum.crc64_xor, sum.keys);
-        global.show(&sum, &sentence);
         Ok(())
     }
 }
@@ -385,29 +356,19 @@ impl Cas {
     }
 }
 
-/// Passes each pair of a scan to `print`. Adds a note if the scan has left out collections.
-async fn scan_each(
-    client: &RawClient,
-    request: ScanRequest,
-    mut print: impl FnMut(&Bytes, &Bytes),
-) -> Result<(), Failure> {
-    let (mut scan, mut printed) = (client.scan(request.clone()), 0);
-    while let Some((key, value)) = scan.next().await? {
-        print(&key, &value);
-        printed += 1;
+/// Counts the keys of the chosen kind in a range.
+async fn count_range(
+    global: &Global,
+    kind: &KeyKind,
+    lower: Bytes,
+    upper: Bytes,
+) -> Result<u64, Failure> {
+    if kind.txn {
+        let snapshot = kind.connect(global).await?.snapshot().await?;
+        Ok(snapshot.count(lower, upper).await?)
+    } else {
+        Ok(global.raw_client().count(lower, upper).await?)
     }
-    if !request.keys_only
-        && request.limit != Some(printed)
-        && let Ok(all) = client.count(request.lower, request.upper).await
-        && all > printed
-    {
-        output::print_note(&format!(
-            "keys not shown, because they are Redis collections or were just written: {}; --keys-only lists \
-             them, and `export --records jsonl` prints their contents",
-            all - printed
-        ));
-    }
-    Ok(())
 }
 
 /// Returns whether a key holds a string or a collection.
@@ -422,23 +383,6 @@ async fn count_existing(client: &RawClient, keys: Vec<Bytes>) -> Result<u64, Fai
         count += u64::from(exists(client, &key).await?);
     }
     Ok(count)
-}
-
-/// Formats one line of `scan` output. In the escaped format, this is a TSV line that `import` can
-/// read.
-pub(crate) fn format_scan_line(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
-    let mut line = Vec::new();
-    match (format, value) {
-        (Format::Escaped, Some(value)) => write_line(&mut line, key, value),
-        (format, value) => {
-            line.extend(format.print(key));
-            if let Some(value) = value {
-                line.push(b'\t');
-                line.extend(format.print(value));
-            }
-        }
-    }
-    line
 }
 
 /// Formats a value for printing: unchanged, unless the format is hexadecimal.

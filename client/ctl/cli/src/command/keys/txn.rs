@@ -18,8 +18,8 @@ use tinykv_console::output::{self, JsonArray};
 use tinykv_console::range::{Range, key_end};
 use tinykv_records::WrittenRecord;
 
-use super::data::format_scan_line;
 use super::other_space::KeySpace;
+use super::scan::format_line;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Txn {
@@ -161,19 +161,26 @@ struct Del {
 impl Del {
     /// Deletes the keys and prints how many existed.
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
-        let keys = parse_keys(global, &self.keys)?;
-        let deleted = client.transaction(async |transaction| {
-            let found = transaction.batch_get(keys.clone()).await?;
-            let count = found.len();
-            for (key, _) in found {
-                transaction.delete(key);
-            }
-            Ok(count)
-        });
-        let count = deleted.await?;
+        let count = delete_keys(client, &parse_keys(global, &self.keys)?).await?;
         global.print_result(&json!({ "deleted": count }), &count.to_string());
         Ok(())
     }
+}
+
+/// Deletes keys in one transaction, and returns how many existed.
+pub(super) async fn delete_keys(
+    client: &TransactionClient,
+    keys: &[Bytes],
+) -> Result<u64, TransactionError> {
+    let deleted = client.transaction(async |transaction| {
+        let found = transaction.batch_get(keys.to_vec()).await?;
+        let count = found.len() as u64;
+        for (key, _) in found {
+            transaction.delete(key);
+        }
+        Ok(count)
+    });
+    deleted.await
 }
 
 #[derive(Debug, clap::Args)]
@@ -234,7 +241,7 @@ impl Printer<'_> {
     fn print(&mut self, key: &Bytes, value: &Bytes) {
         match &mut self.array {
             Some(array) => array.push(&WrittenRecord::new(key, Some(value), None)),
-            None => output::print_bytes(&format_scan_line(self.global.format, key, Some(value))),
+            None => output::print_bytes(&format_line(self.global.format, key, value, None)),
         }
     }
 
