@@ -5,6 +5,10 @@
 # and its published port on the host, so clients work in both places. See docs/containers.md.
 name: tinykv
 
+# No TLS, so the ports are published only on the host's loopback.
+x-insecure: &insecure
+  TINYKV_INSECURE: "true"
+
 x-common: &common
   image: tinykv
   restart: on-failure
@@ -43,6 +47,7 @@ services:
       context: ..
       dockerfile: deploy/Dockerfile
     environment:
+      <<: *insecure
       TINYKV_NAME: placement-1
       TINYKV_ADDR: 0.0.0.0:2379
       TINYKV_ADVERTISE_ADDR: placement-1.localhost:2379
@@ -53,6 +58,7 @@ services:
     <<: *placement
     container_name: placement-2.localhost
     environment:
+      <<: *insecure
       TINYKV_NAME: placement-2
       TINYKV_ADDR: 0.0.0.0:2380
       TINYKV_ADVERTISE_ADDR: placement-2.localhost:2380
@@ -63,6 +69,7 @@ services:
     <<: *placement
     container_name: placement-3.localhost
     environment:
+      <<: *insecure
       TINYKV_NAME: placement-3
       TINYKV_ADDR: 0.0.0.0:2381
       TINYKV_ADVERTISE_ADDR: placement-3.localhost:2381
@@ -73,6 +80,7 @@ services:
     <<: *store
     container_name: store-1.localhost
     environment:
+      <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20160
       TINYKV_ADVERTISE_ADDR: store-1.localhost:20160
       TINYKV_RESP_ADDR: 0.0.0.0:6380
@@ -83,6 +91,7 @@ services:
     <<: *store
     container_name: store-2.localhost
     environment:
+      <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20161
       TINYKV_ADVERTISE_ADDR: store-2.localhost:20161
       TINYKV_RESP_ADDR: 0.0.0.0:6381
@@ -93,6 +102,7 @@ services:
     <<: *store
     container_name: store-3.localhost
     environment:
+      <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20162
       TINYKV_ADVERTISE_ADDR: store-3.localhost:20162
       TINYKV_RESP_ADDR: 0.0.0.0:6382

@@ -73,16 +73,13 @@ impl Member {
     /// for a directory that is in use, is damaged or belongs to another member.
     pub async fn start(args: &Args, fatal: FatalHandler) -> Result<Member, Failure> {
         let credentials = args.common.credentials()?;
-        let listener = Listener::bind(args.listen_address()?).await?;
+        let (address, security) = (args.listen_address()?, &args.common.security);
+        security.check_listen_address("--addr", address)?;
+        let listener = Listener::bind(address).await?;
         let founders = founders(args, &listener)?;
         let env: Arc<dyn Env> = OsEnv::shared();
         let mut dir = DataDir::open(Arc::clone(&env), &args.data_dir, Role::Placement)?;
-        let guard = Guard::open(
-            &args.common.security,
-            &credentials,
-            dir.files(),
-            [args.addr],
-        )?;
+        let guard = Guard::open(security, &credentials, dir.files(), [args.addr])?;
         let listener = listener.with_guard(Arc::clone(&guard));
         let known_members = KnownMembers::open(dir.files())?;
         let known_members = Arc::new(known_members);

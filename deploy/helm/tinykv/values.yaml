@@ -61,8 +61,11 @@ redis:
   port: 6379
   annotations: {}
 
+# Runs without TLS, so that every pod of the network has full access. Set this or tls.secretName.
+insecure: false
+
 tls:
-  # A Secret with ca.crt, tls.crt and tls.key. Without one, every pod of the network has full access.
+  # A Secret with ca.crt, tls.crt and tls.key.
   secretName: ""
   # The certificate's name, if it lacks OU=tinykv-process.
   processNames: []

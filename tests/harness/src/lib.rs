@@ -292,8 +292,9 @@ impl Cluster {
         let mut command = Command::new(&process.program);
         command
             .args(&process.arguments)
-            // Not a flag, which older releases would refuse.
+            // Not flags, which older releases would refuse.
             .env("TINYKV_FOUNDING_DELAY_MS", "0")
+            .env("TINYKV_INSECURE", process.site.namespace.is_some().to_string())
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(errors);

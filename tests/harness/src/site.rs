@@ -12,7 +12,8 @@ use std::process::{Command, Stdio};
 pub struct Site {
     /// The data directory; `None` places it in the cluster's directory.
     pub data_dir: Option<PathBuf>,
-    /// The file of the network namespace to enter; `None` keeps the caller's namespace.
+    /// The file of the network namespace to enter; `None` keeps the caller's namespace. Only in such a
+    /// namespace may a process without certificates listen beyond loopback.
     pub namespace: Option<PathBuf>,
     /// Additional environment variables.
     pub environment: Vec<(String, String)>,

@@ -50,6 +50,9 @@ resources:
 {{- define "tinykv.process" -}}
 {{- $values := get .root.Values .role -}}
 {{- $tls := .root.Values.tls -}}
+{{- if not (or $tls.secretName .root.Values.insecure) -}}
+{{- fail "set tls.secretName to a Secret with certificates, or insecure=true to give every pod of the network full access" -}}
+{{- end -}}
 {{- $port := include "tinykv.port" . -}}
 {{- $placement := dict "root" .root "role" "placement" -}}
 {{- $addresses := list -}}
@@ -87,6 +90,10 @@ resources:
       valueFrom: {fieldRef: {fieldPath: metadata.name}}
     - {name: TMPDIR, value: /run/tinykv}
     - {name: TINYKV_PLACEMENT, value: {{ join "," $addresses | quote }}}
+    {{- /* Not a flag, which the image of an older release would refuse. */}}
+    {{- if .root.Values.insecure }}
+    - {name: TINYKV_INSECURE, value: "true"}
+    {{- end }}
     {{- if $tls.secretName }}
     - {name: TINYKV_TLS_CA, value: /etc/tinykv/ca.crt}
     - {name: TINYKV_TLS_CERT, value: /etc/tinykv/tls.crt}

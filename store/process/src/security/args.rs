@@ -1,5 +1,6 @@
 //! The security flags of stores and placement members.
 
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -11,6 +12,11 @@ use crate::failure::Failure;
 /// Security settings common to all processes.
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityArgs {
+    /// Allow listening beyond loopback without requiring TLS; every program that reaches a port may
+    /// then read, write and administer the cluster
+    #[arg(long)]
+    pub insecure: bool,
+
     /// Trusted CA certificates in PEM format; reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
@@ -93,6 +99,24 @@ impl SecurityArgs {
         })
     }
 
+    /// Checks that the process may listen on `address`, the value of `flag`.
+    ///
+    /// # Errors
+    /// [`Failure::Configuration`] if other hosts could connect without TLS, and `--insecure` is not given.
+    pub fn check_listen_address(&self, flag: &str, address: SocketAddr) -> Result<(), Failure> {
+        if address.ip().to_canonical().is_loopback() || self.requires_tls() || self.insecure {
+            return Ok(());
+        }
+        let protection = match self.tls {
+            Some(TlsMode::Optional) => "require certificates by removing --tls optional",
+            _ => "give certificates (--tls-ca, --tls-cert and --tls-key)",
+        };
+        Err(Failure::configuration(format!(
+            "{flag} {address} is beyond loopback: {protection}, or serve every host that reaches it \
+             without TLS with --insecure (TINYKV_INSECURE=true); see docs/security.md"
+        )))
+    }
+
     /// Returns the command-line flags that give another process the same security settings.
     pub(crate) fn flags(&self) -> Vec<String> {
         let files = [
@@ -113,6 +137,7 @@ impl SecurityArgs {
                 self.connections_per_address
                     .map(|max| format!("--connections-per-address={max}")),
             )
+            .chain(self.insecure.then(|| "--insecure".to_owned()))
             .chain(self.redis.flags())
             .collect()
     }
@@ -124,5 +149,76 @@ impl SecurityArgs {
     pub(super) fn is_process(&self, certificate: &Certificate) -> bool {
         let name = &certificate.name;
         certificate.is_process || (!name.is_empty() && self.tls_process_names.contains(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    const CERTIFICATES: &str = "--tls-ca=a --tls-cert=b --tls-key=c";
+
+    #[derive(Parser)]
+    struct Trial {
+        #[command(flatten)]
+        security: SecurityArgs,
+    }
+
+    fn parse(flags: &str) -> SecurityArgs {
+        Trial::parse_from(std::iter::once("trial").chain(flags.split_whitespace())).security
+    }
+
+    fn check(flags: &str, address: &str) -> Result<(), Failure> {
+        parse(flags).check_listen_address("--addr", address.parse().expect("an address"))
+    }
+
+    #[test]
+    fn loopback_needs_no_flag() {
+        for address in [
+            "127.0.0.1:1",
+            "127.9.9.9:1",
+            "[::1]:1",
+            "[::ffff:127.0.0.1]:1",
+        ] {
+            assert_eq!(check("", address), Ok(()), "{address}");
+        }
+    }
+
+    #[test]
+    fn other_addresses_need_required_tls_or_insecure() {
+        let optional = format!("{CERTIFICATES} --tls=optional");
+        for address in [
+            "0.0.0.0:1",
+            "10.0.0.1:1",
+            "[::]:1",
+            "[fe80::1]:1",
+            "[::ffff:0.0.0.0]:1",
+            "[::ffff:10.0.0.1]:1",
+        ] {
+            for open in ["", &optional] {
+                let failure = check(open, address).expect_err(address);
+                let sentence = failure.to_string();
+                assert_eq!(failure.exit_code(), 2);
+                assert!(sentence.contains("certificates"), "{sentence}");
+                assert!(sentence.contains("--insecure"), "{sentence}");
+                assert_eq!(check(&format!("{open} --insecure"), address), Ok(()));
+            }
+            assert_eq!(check(CERTIFICATES, address), Ok(()));
+        }
+    }
+
+    #[test]
+    fn insecure_does_not_weaken_certificates() {
+        assert!(parse(&format!("{CERTIFICATES} --insecure")).requires_tls());
+    }
+
+    #[test]
+    fn a_clone_is_as_open_as_its_parent() {
+        for flags in ["", "--insecure", CERTIFICATES] {
+            let parent = parse(flags);
+            assert_eq!(parse(&parent.flags().join(" ")), parent);
+        }
     }
 }

@@ -24,7 +24,7 @@ const DEFAULT_USER: &str = "default";
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisPortArgs {
     /// File with a password that Redis clients must send, on a store without certificates. The
-    /// gRPC port stays open to every program that reaches it
+    /// gRPC port has none, so an address beyond loopback still needs --insecure
     #[arg(long, value_name = "FILE")]
     pub resp_password_file: Option<PathBuf>,
 

@@ -49,7 +49,7 @@ pub struct Settings {
     /// Address to listen on for the Redis protocol, usually port 6380 [default: none]
     ///
     /// redis-cli and telnet can then read and write all keys of the cluster through this store.
-    /// Without certificates or a password, any program that can reach the port can write.
+    /// An address beyond loopback needs certificates or --insecure.
     #[arg(long, value_name = "IP:PORT")]
     pub resp_addr: Option<SocketAddr>,
 
@@ -215,6 +215,12 @@ impl Settings {
                     "{flag} {address} cannot be reached by others: name an address of this host"
                 )));
             }
+        }
+        let security = &self.common.security;
+        security.check_listen_address("--addr", self.addr)?;
+        // The discovery port shares this interface.
+        if let Some(address) = self.resp_addr {
+            security.check_listen_address("--resp-addr", address)?;
         }
         if self.resp_discovery_port.is_some() && self.resp_addr.is_none() {
             return Err(Failure::configuration(
@@ -464,6 +470,8 @@ mod tests {
         for (argument, words) in [
             ("--addr=nowhere", "--addr"),
             ("--resp-addr=6380", "--resp-addr"),
+            ("--addr=0.0.0.0:1", "--insecure"),
+            ("--resp-addr=0.0.0.0:1", "--insecure"),
             ("--resp-discovery-port=26380", "needs --resp-addr"),
             ("--resp-advertise-addr=0.0.0.0:1", "cannot be reached"),
             ("--resp-sentinel-names=a b", "without spaces"),

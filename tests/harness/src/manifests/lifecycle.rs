@@ -48,7 +48,7 @@ pub async fn lifecycle(binary: &Path, network: &mut Network) -> Outcome<Lifecycl
         );
         Ok(())
     };
-    release.apply("image.tag=first").await?;
+    release.apply("insecure=true,image.tag=first").await?;
     finish("install", &release).await?;
     let endpoints = release.endpoints.subscribe();
     let writer =
