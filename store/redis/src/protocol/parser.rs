@@ -6,9 +6,9 @@
 //! its own allocation, so that a key does not keep the surrounding bytes alive.
 //!
 //! A protocol violation is reported with Redis's message, if it has one, and closes the connection
-//! because the remaining input cannot be parsed. The parser is stricter than Redis in one respect:
-//! an argument must be followed by CR LF. A command that is merely too long is skipped without
-//! being buffered, and then rejected.
+//! because the remaining input cannot be parsed. The parser is stricter than Redis in two respects:
+//! an argument must be followed by CR LF, and a connection must not begin like a browser's. A command
+//! that is merely too long is skipped without being buffered, and then rejected.
 
 use std::borrow::Cow;
 
@@ -71,6 +71,9 @@ pub(crate) enum ProtocolError {
     /// An argument is not followed by CR LF.
     #[error("Protocol error: expected CR LF behind an argument")]
     NoLineEnd,
+    /// The connection begins with HTTP, TLS or another binary protocol.
+    #[error("Protocol error: this port serves Redis's protocol, and the client speaks HTTP or TLS")]
+    OtherProtocol,
 }
 
 impl ProtocolError {
@@ -103,11 +106,16 @@ pub(crate) struct RequestParser {
 
 #[derive(Debug, Default)]
 enum State {
-    /// Before the first byte of a command.
+    /// Before the first byte of the connection.
     #[default]
+    Start,
+    /// Before the first byte of a later command.
     Between,
     /// In an inline request.
-    Inline,
+    Inline {
+        /// Whether the connection begins with this line.
+        is_first: bool,
+    },
     /// In the count line, after `*`.
     Count,
     /// In the line that begins with `$`.
@@ -193,18 +201,24 @@ impl RequestParser {
 
     fn step(&mut self, input: &mut &[u8]) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         match &mut self.state {
-            State::Between => {
+            State::Start | State::Between => {
                 self.state = match input.first() {
                     Some(b'*') => {
                         *input = &input[1..];
                         State::Count
                     }
-                    _ => State::Inline,
+                    _ => State::Inline {
+                        is_first: matches!(self.state, State::Start),
+                    },
                 };
                 Ok(None)
             }
-            State::Inline => match take_line(&mut self.line, input, "inline request")? {
+            State::Inline { is_first } => match take_line(&mut self.line, input, "inline request")?
+            {
                 None => Ok(None),
+                Some(line) if *is_first && is_other_protocol(&line) => {
+                    Err(ProtocolError::OtherProtocol)
+                }
                 Some(line) => {
                     self.state = State::Between;
                     let words = inline::split(&line).ok_or(ProtocolError::Quotes)?;
@@ -381,6 +395,19 @@ fn grow(data: &mut Vec<u8>, more: usize, length: usize) {
         let wanted = (2 * data.capacity()).max(data.len() + more).min(length);
         data.reserve_exact(wanted - data.len());
     }
+}
+
+/// Returns whether a connection's first line can be a browser's. A web page chooses the method and the
+/// path of HTTP's request line, and can place lines of its own in HTTP/2's frames or in a TLS handshake.
+/// All of those would run as commands.
+fn is_other_protocol(line: &[u8]) -> bool {
+    let words: Vec<&[u8]> = line.splitn(4, |byte| *byte == b' ').collect();
+    let is_http =
+        matches!(words[..], [_, [b'/' | b'*', ..], version] if version.starts_with(b"HTTP/"));
+    let is_binary = line
+        .first()
+        .is_some_and(|it| it.is_ascii_control() && !it.is_ascii_whitespace());
+    is_http || is_binary
 }
 
 #[cfg(test)]

@@ -64,6 +64,26 @@ fn array_and_inline_requests_may_alternate() {
 }
 
 #[test]
+fn nothing_runs_on_a_connection_that_begins_like_a_browsers() {
+    for start in [
+        &b"DEL /key HTTP/1.1\r\n"[..],
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        b"\x16\x03\x01\x02\x00\r\n",
+    ] {
+        let refused = whole(&[start, b"FLUSHALL\r\n"].concat());
+        assert_eq!(refused, (Vec::new(), Some(ProtocolError::OtherProtocol)));
+    }
+    for (bytes, count) in [
+        (&b"PING\r\nSET /key HTTP/1.1\r\n"[..], 2),
+        (b"SET key HTTP/1.1\r\n", 1),
+        (b"*3\r\n$3\r\nSET\r\n$1\r\n/\r\n$8\r\nHTTP/1.1\r\n", 1),
+    ] {
+        let (commands, error) = whole(bytes);
+        assert_eq!((commands.len(), error), (count, None));
+    }
+}
+
+#[test]
 fn a_command_name_buffer_is_reused_only_for_the_same_name() {
     let names = ["GET", "GET", "GETEX", "GET", "GE", "SET", "set"];
     let sent = names.map(|name| vec![name.as_bytes().to_vec(), b"GET".to_vec()]);
