@@ -40,7 +40,7 @@ impl Guard {
         let lacks = match (self.args.requires_tls(), self.policy.load().is_enabled) {
             (_, true) => None,
             (true, false) => Some(
-                "without authentication, so every certificate of the authority may do everything: run \
+                "without authentication, so every certificate that names no user may do everything: run \
                  `tinykv-ctl auth enable`",
             ),
             (false, false) => Some(
