@@ -63,6 +63,21 @@ pub fn within<T: Send>(what: &str, work: impl FnOnce(&mut Network) -> T + Send) 
     }))
 }
 
+/// Like [`within`], but runs `work` without a network if this machine cannot make one.
+///
+/// # Panics
+/// `work` panics, or the network cannot be set up.
+pub fn within_if_possible<T: Send>(work: impl FnOnce(Option<&mut Network>) -> T + Send) -> T {
+    if missing_requirement().is_some() {
+        return work(None);
+    }
+    namespace::on_thread(|| {
+        work(Some(
+            &mut Network::enter().expect("namespaces are supported"),
+        ))
+    })
+}
+
 impl Host {
     /// Returns the host's name.
     pub fn name(self) -> String {

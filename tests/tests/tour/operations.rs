@@ -1,7 +1,9 @@
 //! Tests encrypted backups, clones, TLS with grants, and rolling restarts. `drills` covers archives and
 //! standbys, and `command_line` imports and exports.
 
-use tinykv_cluster::{Cluster, scenario};
+use std::path::PathBuf;
+
+use tinykv_cluster::{Cluster, network, scenario};
 
 use crate::{binary, within_limit};
 
@@ -84,9 +86,14 @@ fn a_user_over_tls_reaches_only_the_granted_prefix() {
     assert!(!cluster.ctl(&["get", "shop/1"]).status.success());
 }
 
-/// `.ci/long upgrade` runs this scenario with the programs of earlier releases.
+/// `.ci/long upgrade` runs this scenario with the programs of the last release, and so does this test if
+/// `TINYKV_TEST_OLD_CTL` names that release's `tinykv-ctl`.
 #[test]
 fn no_call_fails_while_each_process_is_replaced_in_turn() {
-    let report = within_limit(scenario::upgrade(binary(), binary(), 3, 2));
+    let old = std::env::var_os("TINYKV_TEST_OLD_CTL").map_or(binary().to_owned(), PathBuf::from);
+    let report = network::within_if_possible(|network| {
+        within_limit(scenario::upgrade(&old, binary(), 3, 2, network))
+    });
+    println!("{report:?}");
     assert_eq!(report.replaced, 18, "{report:?}");
 }

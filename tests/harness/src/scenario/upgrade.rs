@@ -1,6 +1,9 @@
 //! Performs a rolling upgrade from an older release to this one, under a workload in which no call
 //! may fail. A rolling downgrade must work until the cluster version is raised. After that, the
 //! older program must refuse to start, and change feeds must work.
+//!
+//! On a network, the cluster listens beyond loopback without TLS. The processes of both releases then have
+//! `TINYKV_INSECURE`, as the changelog advises.
 
 mod feeds;
 
@@ -15,6 +18,7 @@ use tokio::time::{Instant, interval};
 use super::{STOP_TIMEOUT, start, stop, wait};
 use crate::exact::{ExactLoad, ExactStats};
 use crate::load::client;
+use crate::network::{Host, Network};
 use crate::{Cluster, Node};
 
 /// Timeout of one call. A stopping store transfers its leaderships first.
@@ -30,6 +34,8 @@ const REFUSED_EXIT_CODE: i32 = 3;
 /// The results of the upgrade scenario.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct UpgradeReport {
+    /// Whether each process had a host of its own, and listened beyond loopback.
+    pub is_on_hosts: bool,
     /// Number of times that a process was restarted with the other release.
     pub replaced: u64,
     /// The longest time from a stop request until the cluster was fully replicated again, in
@@ -45,7 +51,7 @@ pub struct UpgradeReport {
 /// Starts `members` placement members and three stores with the `old` program. Then restarts each
 /// process with `new`, with `old`, and with `new` again. If `new` supports a higher cluster
 /// version, raises the version and verifies that `old` refuses to start. Both programs must support
-/// every role.
+/// every role. Without a network, the cluster runs on loopback.
 ///
 /// # Errors
 /// A call failed, a read was stale, the cluster did not recover, or the `old` program still started
@@ -55,10 +61,19 @@ pub async fn upgrade(
     new: &Path,
     members: usize,
     workers: usize,
+    network: Option<&mut Network>,
 ) -> Result<UpgradeReport, String> {
-    let planned = Cluster::new(old, members, 3).map_err(|error| error.to_string())?;
-    let mut cluster = start(planned).await?;
+    let is_on_hosts = network.is_some();
+    let planned = match network {
+        Some(network) => network.cluster(old, Host::Own, members, 3),
+        None => Cluster::new(old, members, 3),
+    };
+    let mut cluster = start(planned.map_err(|error| error.to_string())?).await?;
     let done = run(&mut cluster, new, old, workers).await;
+    let done = done.map(|report| UpgradeReport {
+        is_on_hosts,
+        ..report
+    });
     done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))
 }
 

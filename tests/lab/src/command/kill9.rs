@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use tinykv_cluster::network::{self, Network};
 use tinykv_cluster::packages::Packages;
 use tinykv_cluster::scenario;
 
@@ -61,7 +62,7 @@ enum Scenario {
         seconds: u64,
     },
     /// Perform a rolling upgrade from an older release, a downgrade, and another upgrade under
-    /// load; no call may fail
+    /// load; no call may fail. As root, the cluster is open on a network of its own
     Upgrade {
         /// The `tinykv-ctl` of the older release
         #[arg(long, value_name = "FILE")]
@@ -85,10 +86,15 @@ enum Scenario {
 const SPLIT_LIMIT: Duration = Duration::from_secs(3);
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    program::run(run(args))
+    match args.scenario {
+        Scenario::Upgrade { .. } => {
+            network::within_if_possible(|network| program::run(run(args, network)))
+        }
+        _ => program::run(run(args, None)),
+    }
 }
 
-async fn run(args: Args) -> Result<(), String> {
+async fn run(args: Args, network: Option<&mut Network>) -> Result<(), String> {
     let binary = program::ctl()?;
     let ledger = args.ledger.as_deref();
     match args.scenario {
@@ -121,7 +127,7 @@ async fn run(args: Args) -> Result<(), String> {
             program::report_results("kill9_moves", &report, ledger)
         }
         Scenario::Upgrade { old, members } => {
-            let report = scenario::upgrade(&old, &binary, members, args.writers).await?;
+            let report = scenario::upgrade(&old, &binary, members, args.writers, network).await?;
             program::report_results("upgrade", &report, ledger)
         }
         Scenario::Placement { seconds, every } => {
