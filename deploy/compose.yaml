@@ -51,6 +51,7 @@ services:
       TINYKV_NAME: placement-1
       TINYKV_ADDR: 0.0.0.0:2379
       TINYKV_ADVERTISE_ADDR: placement-1.localhost:2379
+      TINYKV_ALLOWED_HOSTS: placement-1
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["placement-1:/data"]
 
@@ -62,6 +63,7 @@ services:
       TINYKV_NAME: placement-2
       TINYKV_ADDR: 0.0.0.0:2380
       TINYKV_ADVERTISE_ADDR: placement-2.localhost:2380
+      TINYKV_ALLOWED_HOSTS: placement-2
     ports: ["127.0.0.1:2380:2380"]
     volumes: ["placement-2:/data"]
 
@@ -73,6 +75,7 @@ services:
       TINYKV_NAME: placement-3
       TINYKV_ADDR: 0.0.0.0:2381
       TINYKV_ADVERTISE_ADDR: placement-3.localhost:2381
+      TINYKV_ALLOWED_HOSTS: placement-3
     ports: ["127.0.0.1:2381:2381"]
     volumes: ["placement-3:/data"]
 
@@ -83,6 +86,7 @@ services:
       <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20160
       TINYKV_ADVERTISE_ADDR: store-1.localhost:20160
+      TINYKV_ALLOWED_HOSTS: store-1
       TINYKV_RESP_ADDR: 0.0.0.0:6380
     ports: ["127.0.0.1:6380:6380", "127.0.0.1:20160:20160"]
     volumes: ["store-1:/data"]
@@ -94,6 +98,7 @@ services:
       <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20161
       TINYKV_ADVERTISE_ADDR: store-2.localhost:20161
+      TINYKV_ALLOWED_HOSTS: store-2
       TINYKV_RESP_ADDR: 0.0.0.0:6381
     ports: ["127.0.0.1:6381:6381", "127.0.0.1:20161:20161"]
     volumes: ["store-2:/data"]
@@ -105,6 +110,7 @@ services:
       <<: *insecure
       TINYKV_ADDR: 0.0.0.0:20162
       TINYKV_ADVERTISE_ADDR: store-3.localhost:20162
+      TINYKV_ALLOWED_HOSTS: store-3
       TINYKV_RESP_ADDR: 0.0.0.0:6382
     ports: ["127.0.0.1:6382:6382", "127.0.0.1:20162:20162"]
     volumes: ["store-3:/data"]

@@ -80,7 +80,10 @@ impl Member {
         let env: Arc<dyn Env> = OsEnv::shared();
         let mut dir = DataDir::open(Arc::clone(&env), &args.data_dir, Role::Placement)?;
         let guard = Guard::open(security, &credentials, dir.files(), [args.addr])?;
-        let listener = listener.with_guard(Arc::clone(&guard));
+        let advertised = args.own_address(listener.address())?;
+        let listener = listener
+            .with_guard(Arc::clone(&guard))
+            .with_host_names(&advertised, &security.allowed_hosts);
         let known_members = KnownMembers::open(dir.files())?;
         let known_members = Arc::new(known_members);
         let (server, cluster) =

@@ -11,5 +11,6 @@ store:
   nodeSelector: {disk: ssd}
   tolerations: [{key: dedicated, operator: Exists}]
 redis: {type: LoadBalancer, annotations: {team: data}}
+allowedHosts: [kv.example]
 tls: {secretName: certificates, processNames: [tinykv]}
 monitoring: {enabled: true, labels: {release: prometheus}, tokenSecretName: token}

@@ -11,6 +11,7 @@ mod copies;
 mod damage;
 mod examples;
 mod explain;
+mod exposure;
 mod feeds;
 mod followers;
 mod foreign;

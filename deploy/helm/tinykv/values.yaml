@@ -63,6 +63,8 @@ redis:
 
 # Runs without TLS, so that every pod of the network has full access. Set this or tls.secretName.
 insecure: false
+# Without TLS: further host names for the dashboard and other pages, such as that of an Ingress.
+allowedHosts: []
 
 tls:
   # A Secret with ca.crt, tls.crt and tls.key.

@@ -5,6 +5,7 @@
 //! out. Peers (processes of the cluster) and clients have separate slots, so that no number of
 //! clients can partition the cluster. A client without a slot gets an error.
 
+mod browsers;
 mod connection;
 mod direct;
 mod gate;
@@ -32,6 +33,7 @@ use crate::accept::Acceptor;
 use crate::descriptors::Shares;
 use crate::security::Guard;
 
+pub(crate) use browsers::AllowedHosts;
 pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, DirectConnection, DirectHandler};
 pub(crate) use gate::{Gate, Handlers, unknown_path};

@@ -1,6 +1,6 @@
 //! Serves gRPC and HTTP/1.1 on one port.
 //!
-//! gRPC services and plain pages are routes of one axum router under hyper's server. An unknown
+//! gRPC services and plain pages are the routes of two axum routers under hyper's server. An unknown
 //! path gets `UNIMPLEMENTED` for gRPC clients and 404 for all others. The HTTP/2 settings tolerate
 //! the behaviour of released TiKV clients: frequent pings, large windows and many reset streams.
 //! tonic's own server is not used, because it does not accept another executor for its streams.
@@ -34,8 +34,8 @@ use tonic::service::Routes;
 
 use crate::accept::{Acceptor, listen};
 use crate::connections::{
-    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, RequestLimit,
-    StartupHandlers, unknown_path,
+    AllowedHosts, Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient,
+    RequestLimit, StartupHandlers, unknown_path,
 };
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
@@ -71,6 +71,7 @@ pub struct Listener {
     memory: Option<MemoryMonitor>,
     guard: Arc<Guard>,
     startup: Option<Arc<StartupHandlers>>,
+    hosts: AllowedHosts,
 }
 
 /// A port that answers health checks. Other requests wait for [`Server::serve`]. Dropping it closes the
@@ -110,6 +111,7 @@ impl Listener {
             memory: None,
             guard: Arc::default(),
             startup: None,
+            hosts: AllowedHosts::default(),
         })
     }
 
@@ -135,6 +137,13 @@ impl Listener {
     #[must_use]
     pub fn with_guard(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
+    }
+
+    /// Serves pages without TLS also under the host of the `advertised` address, and under `names`.
+    #[must_use]
+    pub fn with_host_names(mut self, advertised: &str, names: &[String]) -> Listener {
+        self.hosts = AllowedHosts::new(advertised, names);
+        self
     }
 
     /// Sets the calls that are answered before [`Server::serve`].
@@ -242,14 +251,15 @@ impl Server {
     }
 
     fn install(&mut self, services: Routes, pages: axum::Router) {
-        let router = services
+        let not_found = async |headers: HeaderMap| unknown_path(&headers);
+        let services = services
             .add_service(ProtectionServer::from_arc(Arc::clone(&self.guard)))
             .into_axum_router()
             .reset_fallback()
-            .merge(pages)
-            .fallback(async |headers: HeaderMap| unknown_path(&headers));
+            .fallback(not_found);
         let installed = self.handlers.set(Handlers {
-            router: router.with_state::<()>(()),
+            services: services.with_state::<()>(()),
+            pages: pages.fallback(not_found).with_state::<()>(()),
             is_recipient: Arc::clone(&self.is_recipient),
             direct: self.direct.take(),
             request_limit: self.request_limit.take(),
@@ -266,12 +276,14 @@ async fn run(listener: Listener, handlers: Arc<SetOnce<Handlers>>, closing: Canc
         memory,
         guard,
         startup,
+        hosts,
         ..
     } = listener;
     let gate = Gate {
         handlers: Arc::clone(&handlers),
         startup,
         memory,
+        hosts: Arc::new(hosts),
     };
     let tasks = TaskTracker::new();
     {

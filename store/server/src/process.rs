@@ -117,8 +117,10 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         std::iter::once(settings.addr).chain(settings.resp_addr.filter(|_| !has_password));
     let guard = Guard::open(&settings.security(), &credentials, dir.files(), addresses)?;
     let memory = MemoryMonitor::new(&budget);
+    let advertised = settings.advertised(listener.address());
     let server = listener
         .with_guard(Arc::clone(&guard))
+        .with_host_names(&advertised, &settings.common.security.allowed_hosts)
         .with_memory_limits(&budget, &memory)
         .start();
     let placement = Arc::new(Placement::new(

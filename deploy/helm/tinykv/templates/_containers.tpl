@@ -90,7 +90,8 @@ resources:
       valueFrom: {fieldRef: {fieldPath: metadata.name}}
     - {name: TMPDIR, value: /run/tinykv}
     - {name: TINYKV_PLACEMENT, value: {{ join "," $addresses | quote }}}
-    {{- /* Not a flag, which the image of an older release would refuse. */}}
+    {{- /* Not flags, which the image of an older release would refuse. */}}
+    - {name: TINYKV_ALLOWED_HOSTS, value: {{ include "tinykv.hosts" . | quote }}}
     {{- if .root.Values.insecure }}
     - {name: TINYKV_INSECURE, value: "true"}
     {{- end }}

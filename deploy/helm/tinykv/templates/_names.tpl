@@ -11,6 +11,14 @@
 {{ include "tinykv.name" . }}.{{ .root.Release.Namespace }}.svc.{{ .root.Values.clusterDomain }}
 {{- end }}
 
+{{/* Each name of the role's Service, and the further names of allowedHosts. */}}
+{{- define "tinykv.hosts" -}}
+{{- $name := include "tinykv.name" . -}}
+{{- $qualified := printf "%s.%s" $name .root.Release.Namespace -}}
+{{- $own := list $name $qualified (printf "%s.svc" $qualified) (include "tinykv.domain" .) -}}
+{{ concat $own (.root.Values.allowedHosts | default list) | join "," }}
+{{- end }}
+
 {{- define "tinykv.port" -}}
 {{ eq .role "store" | ternary 20160 2379 }}
 {{- end }}

@@ -351,7 +351,8 @@ async fn http_pages_are_served_on_the_grpc_port() {
         let mut connection = tokio::net::TcpStream::connect(&placement.address)
             .await
             .expect("it listens");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         connection
             .write_all(request.as_bytes())
             .await

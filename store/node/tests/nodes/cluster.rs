@@ -338,7 +338,7 @@ impl Cluster {
     pub(crate) async fn metric(&self, store: u64, name: &str) -> u64 {
         let address = self.addresses.known.lock()[&StoreId(store)];
         let mut stream = TcpStream::connect(address).await.expect("it listens");
-        let request = "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         let written = stream.write_all(request.as_bytes()).await;
         written.expect("it reads");
         let mut page = String::new();

@@ -11,6 +11,7 @@ use arc_swap::ArcSwapOption;
 use axum::http::HeaderValue;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tinykv_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use super::browsers::Transport;
 use super::unsent::Unsent;
 use super::{DirectConnection, Slot, SlotGuard};
 use crate::security::{
@@ -53,6 +55,7 @@ enum AuthState {
 /// The connection on which a request arrived.
 pub(crate) struct Origin {
     pub(super) addresses: TcpConnectInfo,
+    pub(super) transport: Transport,
     pub(super) slot: Arc<Slot>,
     /// The caller, as identified by its certificate.
     pub(super) session: Session,
@@ -121,11 +124,16 @@ impl Connection {
                 }
             }
         };
+        let transport = match accepted.stream {
+            Stream::Left(_) => Transport::Plain,
+            Stream::Right(_) => Transport::Tls,
+        };
         let place = Arc::clone(&occupied.0);
         Some(Connection {
             accepted,
             origin: Arc::new(Origin {
                 addresses,
+                transport,
                 slot: place,
                 session,
                 login: Mutex::default(),

@@ -1,4 +1,5 @@
-//! Checks each request's recipient, identity, permission and connection slot before its body is read.
+//! Checks each request's origin, recipient, identity, permission and connection slot before its body is
+//! read.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -20,6 +21,7 @@ use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
 use tower_service::Service;
 
+use super::browsers::{AllowedHosts, RequestKind, is_grpc};
 use super::connection::{LastLogin, Origin};
 use super::direct::DirectHandler;
 use super::incoming::RequestLimit;
@@ -45,7 +47,9 @@ pub type IsRecipient = Arc<dyn Fn(Recipient) -> bool + Send + Sync>;
 
 /// The parts of a process that answer its port.
 pub(crate) struct Handlers {
-    pub(crate) router: Router,
+    /// Apart from the pages, because a service runs a request of any method and content type.
+    pub(crate) services: Router,
+    pub(crate) pages: Router,
     pub(crate) is_recipient: IsRecipient,
     pub(crate) direct: Option<DirectHandler>,
     pub(crate) request_limit: Option<RequestLimit>,
@@ -70,6 +74,7 @@ pub(crate) struct Gate {
     pub(crate) handlers: Arc<SetOnce<Handlers>>,
     pub(crate) startup: Option<Arc<StartupHandlers>>,
     pub(crate) memory: Option<MemoryMonitor>,
+    pub(crate) hosts: Arc<AllowedHosts>,
 }
 
 impl Gate {
@@ -82,7 +87,11 @@ impl Gate {
         request: Request<Body>,
     ) -> impl Future<Output = Result<Response, Infallible>> {
         let limit = grpc_timeout::from_headers(request.headers());
-        let response = Box::pin(self.route(origin, request)).flatten();
+        let kind = self.hosts.classify(&request, origin.transport);
+        let answered_as = *kind.as_ref().unwrap_or(&RequestKind::Page);
+        let response = Box::pin(self.route(origin, kind, request))
+            .flatten()
+            .map_ok(move |response| answered_as.finish(response));
         let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
         match limit {
             Some(limit) => Left(timeout(limit, response).unwrap_or_else(expired)),
@@ -94,10 +103,19 @@ impl Gate {
     async fn route(
         self,
         origin: Arc<Origin>,
+        kind: Result<RequestKind, Denial>,
         mut request: Request<Body>,
     ) -> impl Future<Output = Result<Response, Infallible>> {
         let refuse = |response| Left(ready(Ok(response)));
         let (path, headers) = (request.uri().path(), request.headers());
+        // This comes before the login, so that no web page makes a browser ask for a password.
+        let is_call = match kind {
+            Ok(kind) => kind == RequestKind::Call,
+            Err(denial) => {
+                let sentence = format!("{}\n", origin.session.record_denial(path, denial));
+                return refuse((StatusCode::FORBIDDEN, sentence).into_response());
+            }
+        };
         let recipient = Recipient::of(headers);
         let mut startup = None;
         if !self.handlers.initialized() {
@@ -115,7 +133,7 @@ impl Gate {
                 return refuse(Recipient::refusal("the process is starting").into_http());
             }
         }
-        let router = match startup.filter(|it| it.paths.contains(&path)) {
+        let router = match startup.filter(|it| is_call && it.paths.contains(&path)) {
             Some(startup) => &startup.router,
             None => {
                 let handlers = self.handlers.wait().await;
@@ -125,7 +143,11 @@ impl Gate {
                         Recipient::refusal("another process has this address").into_http(),
                     );
                 }
-                &handlers.router
+                if is_call {
+                    &handlers.services
+                } else {
+                    &handlers.pages
+                }
             }
         };
         // The empty policy would refuse every password, and allow every certificate everything.
@@ -284,9 +306,4 @@ fn denial_response(denial: Denial, headers: &HeaderMap) -> Response {
         )];
         (StatusCode::UNAUTHORIZED, challenge, sentence).into_response()
     }
-}
-
-fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }

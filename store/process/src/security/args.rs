@@ -38,6 +38,11 @@ pub struct SecurityArgs {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub tls_process_names: Vec<String>,
 
+    /// Further host names under which browsers and other HTTP clients get pages without TLS, such as a
+    /// proxy's; IP addresses, localhost and the advertised name are always allowed
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = host_name)]
+    pub allowed_hosts: Vec<String>,
+
     /// Maximum number of open connections per IP address [default: 4096 with certificates,
     /// otherwise unlimited]
     #[arg(long, value_name = "N")]
@@ -137,6 +142,11 @@ impl SecurityArgs {
                 self.connections_per_address
                     .map(|max| format!("--connections-per-address={max}")),
             )
+            .chain(
+                self.allowed_hosts
+                    .iter()
+                    .map(|name| format!("--allowed-hosts={name}")),
+            )
             .chain(self.insecure.then(|| "--insecure".to_owned()))
             .chain(self.redis.flags())
             .collect()
@@ -149,6 +159,15 @@ impl SecurityArgs {
     pub(super) fn is_process(&self, certificate: &Certificate) -> bool {
         let name = &certificate.name;
         certificate.is_process || (!name.is_empty() && self.tls_process_names.contains(name))
+    }
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    let is_valid = |it: u8| it.is_ascii_alphanumeric() || b"-._".contains(&it);
+    if !text.is_empty() && text.bytes().all(is_valid) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a host name, without a scheme, a port or a wildcard".to_owned())
     }
 }
 
@@ -215,8 +234,15 @@ mod tests {
     }
 
     #[test]
+    fn an_allowed_host_is_only_a_name() {
+        for wrong in ["", "*", "*.example", "proxy:80", "http://proxy"] {
+            assert!(host_name(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
     fn a_clone_is_as_open_as_its_parent() {
-        for flags in ["", "--insecure", CERTIFICATES] {
+        for flags in ["", "--insecure --allowed-hosts=a,b.example", CERTIFICATES] {
             let parent = parse(flags);
             assert_eq!(parse(&parent.flags().join(" ")), parent);
         }

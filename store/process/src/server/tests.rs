@@ -33,7 +33,7 @@ async fn ask(address: SocketAddr, path: &str, content_type: &str) -> String {
 async fn ask_with(address: SocketAddr, path: &str, header: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("connect");
     let request =
-        format!("GET {path} HTTP/1.1\r\nhost: x\r\n{header}\r\nconnection: close\r\n\r\n");
+        format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n{header}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("send");
     let mut reply = String::new();
     stream.read_to_string(&mut reply).await.expect("receive");
@@ -178,7 +178,7 @@ async fn excess_clients_are_refused_but_status_queries_are_served() {
         drop(last);
 
         let mut client = TcpStream::connect(address).await.expect("connect");
-        let request = "GET /tikvpb.Tikv/RawGet HTTP/1.1\r\nhost: x\r\n\r\n";
+        let request = "GET /tikvpb.Tikv/RawGet HTTP/1.1\r\nhost: localhost\r\n\r\n";
         client.write_all(request.as_bytes()).await.expect("send");
         client.read_exact(&mut [0; 12]).await.expect("an answer");
         let refused = ask(address, "/tikvpb.Tikv/RawGet", "application/grpc").await;

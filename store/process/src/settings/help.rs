@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 /// The headings, each with the prefixes of its flags. The flags for a first start come before them.
 const GROUPS: [(&str, &str); 5] = [
     ("Redis", "resp-"),
-    ("Security", "tls insecure connections- audit-"),
+    ("Security", "tls insecure allowed- connections- audit-"),
     ("Logs and traces", "log- slow- otlp- trace-"),
     (
         "Regions",

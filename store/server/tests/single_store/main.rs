@@ -239,7 +239,8 @@ impl Running {
         let mut stream = tokio::net::TcpStream::connect(&self.store.address)
             .await
             .expect("connect");
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.expect("write");
         let mut page = String::new();
         stream.read_to_string(&mut page).await.expect("read");

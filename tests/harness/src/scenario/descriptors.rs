@@ -143,7 +143,7 @@ impl IdleClients {
         let ports = cluster
             .stores()
             .into_iter()
-            .map(|port| (port, "GET /health HTTP/1.1\r\nhost: x\r\n\r\n"));
+            .map(|port| (port, "GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n"));
         let resp = cluster.resp().iter().map(|port| (port.clone(), "PING\r\n"));
         for (address, request) in ports.chain(resp) {
             for number in 0..CLIENTS_PER_PORT {
