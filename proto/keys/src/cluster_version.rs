@@ -115,3 +115,6 @@ pub const ANY_EXPIRY_FROM: u32 = 9;
 
 /// Schedules of backups that are per region, or leave out users or settings.
 pub const SCHEDULE_OPTIONS_FROM: u32 = 10;
+
+/// Restores that delay expiries.
+pub const EXPIRY_DELAY_FROM: u32 = 10;

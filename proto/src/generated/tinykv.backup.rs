@@ -249,6 +249,9 @@ pub struct RestoreFileRequest {
     /// Keys of Redis's databases 1 to 15 are left out, because other requests rename them.
     #[prost(bool, tag = "9")]
     pub skips_databases: bool,
+    /// Added to every expiry, because the time of the backup's cluster lagged behind; from cluster version 10.
+    #[prost(uint64, tag = "10")]
+    pub expiry_delay_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreFileResponse {
@@ -329,9 +332,14 @@ pub struct Tally {
     pub equal: u64,
     #[prost(uint64, tag = "5")]
     pub different: u64,
-    /// In a comparison, the checksum as in `File`, over the cluster's values and the expired pairs.
+    /// In a comparison, the checksum as in `File`, over the cluster's values, the expired pairs and the
+    /// backup's locks.
     #[prost(uint64, tag = "6")]
     pub checksum: u64,
+    /// Number of unexpired pairs that are left out because their key is a client's lock, in the backup or in
+    /// the cluster.
+    #[prost(uint64, tag = "7")]
+    pub locks: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MomentRequest {

@@ -1077,7 +1077,7 @@ pub struct Configuration {
     /// Settings, kept prefixes and placement rules.
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
-    /// In an archive, even without users: authentication is enabled.
+    /// Authentication is enabled; set even without users. In backups, from 0.2.0.
     #[prost(bool, tag = "3")]
     pub requires_authentication: bool,
 }
