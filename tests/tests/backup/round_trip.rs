@@ -1,6 +1,8 @@
 //! The normal life cycle of backups.
 
 use std::assert_matches;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use tinykv_client::Expiry;
@@ -93,6 +95,25 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
     });
     assert!(cluster.json("backup schedule --off")["schedule"].is_null());
     assert_eq!(files(&cluster, "b/data").len(), 5);
+}
+
+#[tokio::test]
+async fn a_new_directory_is_closed_and_a_prepared_one_keeps_its_mode() {
+    let cluster = cluster(1).await;
+    let path = |name: &str| cluster.log_dir().join(name);
+    fs::create_dir(path("prepared")).expect("made");
+    fs::set_permissions(path("prepared"), PermissionsExt::from_mode(0o755)).expect("set");
+    cluster.json("backup create prepared");
+    cluster.json("backup create deep/backups");
+    cluster.json("archive start archive");
+    let mode = |name| {
+        fs::metadata(path(name))
+            .expect("there")
+            .permissions()
+            .mode()
+    };
+    let for_others = ["prepared", "deep/backups", "archive"].map(|it| mode(it) & 0o007);
+    assert_eq!(for_others, [0o005, 0, 0]);
 }
 
 /// `tests/compat/backups` has a sample of each format. The samples are never regenerated.

@@ -1,6 +1,9 @@
 //! The requests to a location's storage. Each has a time limit.
 
 use std::collections::BTreeMap;
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +16,7 @@ use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt,
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::Location;
+use super::{Location, MARKER};
 use crate::error::{Error, root_cause};
 
 /// Maximum size of a file that is read, enough for a manifest of about a million regions.
@@ -27,6 +30,10 @@ const DIRECTORY_REQUESTS_MAX: usize = 32;
 
 /// The number of files that one request removes. S3 accepts no more.
 const REMOVALS_PER_REQUEST: usize = 1000;
+
+/// The mode of a directory that is created for a location, before the umask. It closes all files in it to
+/// other accounts.
+const DIRECTORY_MODE: u32 = 0o770;
 
 /// The directories that are open, or that have a running request.
 static DIRECTORIES: Mutex<Vec<Weak<Directory>>> = Mutex::new(Vec::new());
@@ -74,6 +81,25 @@ impl Directory {
             all.push(Arc::downgrade(&directory));
             directory
         })
+    }
+
+    /// Creates the directory unless it exists. Blocks.
+    fn create(&self) -> io::Result<()> {
+        let missing = self.path.ancestors().take_while(|it| !it.exists()).count();
+        let Some(parent) = self.path.parent().filter(|_| missing > 0) else {
+            return Ok(());
+        };
+        // A folder inside a location is as open as that location, whose readers may be other accounts.
+        if parent.ancestors().any(|it| it.join(MARKER).exists()) {
+            return Ok(());
+        }
+        std::fs::create_dir_all(parent)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(DIRECTORY_MODE)
+            .create(&self.path)?;
+        let mut changed = parent.ancestors().take(missing);
+        changed.try_for_each(|it| File::open(it)?.sync_all())
     }
 
     /// Runs a request in a task of its own, so that it counts until its thread is free again.
@@ -221,7 +247,17 @@ impl Location {
 
     async fn write(&self, name: &str, contents: Bytes, mode: PutMode) -> Result<(), StoreError> {
         let (store, path) = self.resolve(name);
+        let dir = self.dir.clone();
         let request = async move {
+            // The library would create a missing directory with the default mode.
+            if let Some(dir) = dir {
+                let created = tokio::task::spawn_blocking(move || dir.create()).await;
+                let created = created.unwrap_or_else(|error| Err(error.into()));
+                created.map_err(|error| StoreError::Generic {
+                    store: "directory",
+                    source: Box::new(error),
+                })?;
+            }
             let written = store.put_opts(&path, contents.into(), mode.into()).await;
             written.map(drop)
         };
