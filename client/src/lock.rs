@@ -33,7 +33,8 @@
 //! * An MVCC transaction cannot include the key. Store the token in a transactional key, and compare it
 //!   after `get_for_update`.
 //! * Any user who may write the key can break the lock.
-//! * After a restore to another cluster, tokens rise only if its clock is past the old cluster's.
+//! * A restore leaves locks as they are. Another cluster's tokens exceed those from before the backup, and
+//!   later ones once its clock is past the old cluster's.
 
 mod acquire;
 mod dropped;

@@ -8,6 +8,7 @@ mod faults;
 mod fence;
 mod history;
 mod keep;
+mod locks;
 mod moment;
 mod role;
 mod round_trip;

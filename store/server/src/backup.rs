@@ -4,7 +4,7 @@
 //! a snapshot's `pairs` to files. `restore` reads `batches` from one of the `open_files`, and either `compare`s them
 //! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
 //! ordinary writes. Redis's `collections` are compared and written by units.
-//! An exact restore removes all `others`.
+//! An exact restore removes all `others`. Clients' `locks` stay as they are.
 
 mod add;
 mod batches;
@@ -14,6 +14,7 @@ mod compare;
 mod export;
 pub(crate) mod grpc;
 mod ingest;
+mod locks;
 mod moment;
 mod open_files;
 mod others;

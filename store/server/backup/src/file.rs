@@ -125,6 +125,11 @@ pub fn decode_cursor(family: Family, key: Bytes) -> Result<Cursor, Error> {
     }
 }
 
+/// Returns whether a pair is a client's lock, or the reservation of a waiter.
+pub fn is_lock(pair: &Pair) -> bool {
+    pair.expires_at_ms > 0 && tinykv_client::lock::is_lock_value(&pair.value)
+}
+
 /// Returns the checksum of one pair.
 pub fn checksum(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))

@@ -1,5 +1,7 @@
 //! Coordinates a restore. Region leaders read the backup's files and either compare them with their
 //! regions or write them.
+//!
+//! A client's lock belongs to a running program, so no pass writes, replaces or removes one.
 
 mod others;
 
@@ -245,6 +247,7 @@ pub fn add_tally(total: &mut Tally, more: &Tally) {
     total.keys += more.keys;
     total.bytes += more.bytes;
     total.expired += more.expired;
+    total.locks += more.locks;
     total.equal += more.equal;
     total.different += more.different;
     total.checksum = total.checksum.wrapping_add(more.checksum);

@@ -9,7 +9,7 @@ use tinykv_keys::cluster_version::STEPS_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::View;
-use tinykv_proto::backup::{Family, Pair};
+use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::command::Action;
 
 use super::BackupService;
@@ -20,14 +20,13 @@ use crate::serve::call::Destination;
 use crate::serve::read::FirstAttempt;
 
 impl BackupService {
-    /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs
-    /// from the backup afterwards.
+    /// Writes the pairs whose keys have no value. Returns the comparison with the backup afterwards.
     pub(super) async fn add_pairs(
         &self,
         to: &Destination,
         family: Family,
         pairs: &[Pair],
-    ) -> Result<u64, ServeError> {
+    ) -> Result<Tally, ServeError> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
         let has_steps = self.shared.cluster.require(STEPS_FROM).is_ok();
@@ -39,7 +38,7 @@ impl BackupService {
             _ if has_steps => self.put_if_absent(to, absent).await?,
             _ => self.put_each_if_absent(to, absent).await?,
         }
-        Ok(self.compare_pairs(to, family, pairs).await?.different)
+        self.compare_pairs(to, family, pairs).await
     }
 
     async fn absent_pairs(

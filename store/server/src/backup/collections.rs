@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tinykv_backup::{Error, file};
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::cluster_version::DRAFTS_FROM;
-use tinykv_proto::backup::{Cursor, Likeness, Pair, RestoreFileRequest, Tally};
+use tinykv_proto::backup::{Cursor, Family, Likeness, Pair, RestoreFileRequest, Tally};
 use tinykv_types::call::{Attempts, NextStep};
 use tinykv_types::portable::draft::DraftId;
 use tinykv_types::portable::{Answer, Chunk, OnConflict, Request};
@@ -30,6 +30,8 @@ struct KeyChunk<'a> {
     pair: &'a Pair,
     chunk: Chunk,
     state: Cursor,
+    /// Whether the key is a client's lock in the region.
+    is_held: bool,
 }
 
 impl BackupService {
@@ -45,6 +47,12 @@ impl BackupService {
         let mut pieces = decode_leading(pairs, cursor)?;
         if (!request.writes || request.keeps_values) && draft_of(cursor).is_none() {
             self.compare_chunks(to, &mut pieces).await?;
+        }
+        let keys = pairs[..pieces.len()].into();
+        let held = self.held_locks(to, Family::Collections, keys).await?;
+        for piece in pieces.iter_mut().filter(|it| held.contains(&it.pair.key)) {
+            piece.is_held = true;
+            piece.state.set_likeness(Likeness::Different);
         }
         let first = &pieces[0];
         let begins_draft =
@@ -244,6 +252,7 @@ impl KeyChunk<'_> {
         tally.keys += keys;
         match likeness {
             _ if is_expired(self.pair, now) => tally.expired += keys,
+            _ if self.is_held => tally.locks += keys,
             Likeness::Matching => tally.equal += keys,
             Likeness::Different => tally.different += keys,
             Likeness::Missing => {}
@@ -282,7 +291,12 @@ fn decode_leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<KeyChunk
         bytes += pair.key.len() + pair.value.len();
         let is_full = is_long || bytes >= STEP_BYTES_MAX;
         let state = std::mem::take(&mut state);
-        pieces.push(KeyChunk { pair, chunk, state });
+        pieces.push(KeyChunk {
+            pair,
+            chunk,
+            state,
+            is_held: false,
+        });
         if is_full {
             break;
         }

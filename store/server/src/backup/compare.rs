@@ -12,6 +12,7 @@ use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::{Reader, Timestamp};
 
 use super::BackupService;
+use super::locks::is_held;
 use super::restore::{BATCH_TIME_MAX, count, is_expired};
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
@@ -34,7 +35,15 @@ impl BackupService {
             for (pair, found) in pairs.iter().zip(look_up(view, family, space, &pairs)?) {
                 let value = match found.filter(|it| !it.expired_at(view.now)) {
                     _ if is_expired(pair, view.now) => pair.value.clone(),
+                    _ if file::is_lock(pair) => {
+                        tally.locks += 1;
+                        pair.value.clone()
+                    }
                     None => continue,
+                    Some(found) if is_held(&found, view.now) => {
+                        tally.locks += 1;
+                        continue;
+                    }
                     Some(found)
                         if found.paged.is_some() && found.expired_at(view.region_time()?) =>
                     {

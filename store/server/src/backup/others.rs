@@ -15,6 +15,7 @@ use tinykv_transaction::command::Action;
 
 use super::BackupService;
 use super::compare::look_up;
+use super::locks::is_held;
 use super::pairs::is_internal;
 use super::restore::BATCH_TIME_MAX;
 use crate::serve::ServeError;
@@ -88,7 +89,7 @@ impl Call for RemoveOthersRequest {
 }
 
 /// Returns the first keys to remove, and the key at which to continue. A locked key counts, because its
-/// transaction may have committed.
+/// transaction may have committed. A client's lock does not.
 fn find_others(
     view: &View<'_>,
     request: &RemoveOthersRequest,
@@ -130,7 +131,9 @@ fn find_others(
                 let value = look_up(view, family, space, std::slice::from_ref(&pair))?
                     .pop()
                     .flatten();
-                if kind != kinds[0] || value.is_some_and(|it| !it.expired_at(view.now)) {
+                let is_lock = value.as_ref().is_some_and(|it| is_held(it, view.now));
+                let is_live = value.is_some_and(|it| !it.expired_at(view.now));
+                if !is_lock && (is_live || kind != kinds[0]) {
                     others.insert(pair.key);
                 }
             }

@@ -1,8 +1,10 @@
 //! Restores the pairs of a backup file into a region, or compares them with it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tinykv_backup::{add_tally, contains, file};
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::limits::{self, RequestError};
@@ -203,29 +205,34 @@ impl BackupService {
         progress: &mut Progress,
     ) -> Result<(), ServeError> {
         let (brief, now) = (self.with_batch_deadline(to), self.time());
-        if self
-            .retry_while_busy(&brief, || {
-                self.ingest_pairs(&brief, family, existing, Arc::clone(&batch))
-            })
-            .await?
-        {
-            progress.advance(&batch, &count(&batch, now));
+        let held = match existing {
+            OnConflict::Replace => self.held_locks(&brief, family, Arc::clone(&batch)).await?,
+            OnConflict::Keep => BTreeSet::new(),
+        };
+        let (wanted, tally) = without_locks(&batch, &held, now);
+        let wanted: Arc<[Pair]> = wanted.into();
+        let ingest = || self.ingest_pairs(&brief, family, existing, Arc::clone(&wanted));
+        if wanted.is_empty() || self.retry_while_busy(&brief, ingest).await? {
+            progress.advance(&batch, &tally);
             return Ok(());
         }
         for part in batch.chunks(KEYS_MAX) {
             let (to, now) = (self.with_batch_deadline(to), self.time());
-            let mut tally = count(part, now);
+            let (wanted, mut tally) = without_locks(part, &held, now);
             match (existing, family) {
+                _ if wanted.is_empty() => {}
                 (OnConflict::Keep, _) => {
-                    let add = || self.add_pairs(&to, family, part);
-                    tally.different = self.retry_while_busy(&to, add).await?;
+                    let add = || self.add_pairs(&to, family, &wanted);
+                    let found = self.retry_while_busy(&to, add).await?;
+                    tally.different = found.different;
+                    tally.locks += found.locks;
                 }
                 (_, Family::Transactional) => {
-                    let commit = || self.commit_pairs(&to, part, Action::Put);
+                    let commit = || self.commit_pairs(&to, &wanted, Action::Put);
                     self.retry_while_busy(&to, commit).await?;
                 }
                 _ => {
-                    self.retry_while_busy(&to, || self.put_pairs(&to, part))
+                    self.retry_while_busy(&to, || self.put_pairs(&to, &wanted))
                         .await?
                 }
             }
@@ -273,6 +280,19 @@ fn check(family: Family, space: Space, pairs: &[Pair]) -> Result<(), RequestErro
             _ => space.check_key(&pair.key),
         }
     })
+}
+
+/// Returns the pairs that are no locks and whose keys are not `held`, and the tally of all pairs.
+fn without_locks(pairs: &[Pair], held: &BTreeSet<Bytes>, now: PlacementTime) -> (Vec<Pair>, Tally) {
+    let (mut wanted, mut tally) = (Vec::with_capacity(pairs.len()), count(pairs, now));
+    for pair in pairs {
+        if file::is_lock(pair) || held.contains(&pair.key) {
+            tally.locks += u64::from(!is_expired(pair, now));
+        } else {
+            wanted.push(pair.clone());
+        }
+    }
+    (wanted, tally)
 }
 
 pub(super) fn count(pairs: &[Pair], now: PlacementTime) -> Tally {

@@ -133,7 +133,8 @@ impl KeyReader<'_> {
                 .and_then(|it| file::decode_pairs(&it))
                 .ok_or_else(damaged)?
             {
-                let is_kept = pair.offset == 0 && !(1..=self.now_ms).contains(&pair.expires_at_ms);
+                let is_expired = (1..=self.now_ms).contains(&pair.expires_at_ms);
+                let is_kept = pair.offset == 0 && !is_expired && !file::is_lock(&pair);
                 let rest = pair.key.strip_prefix(&prefix[..]).filter(|_| is_kept);
                 self.keys
                     .extend(rest.map(|rest| Bytes::from([new_prefix, rest].concat())));

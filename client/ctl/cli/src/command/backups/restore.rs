@@ -1,21 +1,28 @@
 //! `restore`: verifies all files and counts the keys it would overwrite before it writes anything.
 
+use std::time::Duration;
+
 use serde_json::json;
 use tinykv_archive::periods::wall_ms;
 use tinykv_archive::{Archive, Moment};
 use tinykv_backup::{Cluster, Location, Pass, Restore, manifest};
+use tinykv_client::Timestamp;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_console::output::{self, format_count, format_size};
+use tinykv_console::output::{self, format_count, format_duration, format_size};
 use tinykv_console::progress::Progress;
 use tinykv_console::signals::Signals;
 use tinykv_proto::backup::{Manifest, Tally};
-use tinykv_proto::placement::OverviewRequest;
+use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tinykv_records::text::escaped;
+use tokio::time::sleep;
 
 use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
 use super::configuration::Parts;
 use super::past::{self, PastTime};
+
+/// The longest wait for the cluster's time to pass the backup's.
+const TOKEN_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreCommand {
@@ -125,6 +132,7 @@ impl RestoreCommand {
             keys,
             bytes,
             expired,
+            locks,
             equal,
             different,
             ..
@@ -135,12 +143,16 @@ impl RestoreCommand {
                 escaped(&restore.prefix)
             )));
         }
-        let new = keys - expired - equal - different;
+        let new = keys - expired - locks - equal - different;
         let plan = format!(
             "{subject} has {} ({}): {new} new, {different} to overwrite, {equal} equal, {expired} expired",
             format_count(keys, "key"),
             format_size(bytes)
         );
+        let plan = match locks {
+            0 => plan,
+            _ => format!("{plan}, {} left out", format_count(locks, "lock")),
+        };
         let removed = self.remove_others(restore, Pass::Compare, global).await?;
         let plan = if self.exact {
             format!("{plan}; {} to remove", format_count(removed, "other key"))
@@ -152,7 +164,7 @@ impl RestoreCommand {
         let plan = [&[plan], &configuration.changes[..]].concat().join("\n");
         let outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
-            "missing": missing, "removed": removed, "time": time,
+            "missing": missing, "removed": removed, "time": time, "locks": locks,
             "expired": expired, "dry_run": self.dry_run, "configuration_changes": configuration.changes,
         });
         if self.dry_run {
@@ -172,9 +184,36 @@ impl RestoreCommand {
                 format_count(removed, "key")
             )));
         }
+        self.await_tokens(restore, global).await?;
         // Grants must protect the keys, and kept prefixes must limit splits, before any key arrives.
         configuration.apply(self.yes, global).await?;
         self.write_keys(restore, outcome, global).await
+    }
+
+    /// Waits until the cluster's fencing tokens, which are timestamps, exceed all in the backup's data.
+    async fn await_tokens(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
+        let backup_ms = Timestamp(restore.manifest.timestamp).unix_ms();
+        let now_ms = overview(global).await?.time_ms;
+        let Some(behind_ms) = backup_ms.checked_sub(now_ms) else {
+            return Ok(());
+        };
+        // Placement's time can run a twentieth slower than this process's.
+        let wait = Duration::from_millis(behind_ms + behind_ms / 10 + 1);
+        if wait <= TOKEN_WAIT_MAX {
+            sleep(wait).await;
+            return Ok(());
+        }
+        let problem = format!(
+            "this cluster's time is {} before the backup's, so locks would get lower fencing tokens than earlier holders had",
+            format_duration(behind_ms)
+        );
+        if !self.yes {
+            return Err(Failure::Refused(format!(
+                "{problem}: check the clocks and wait, or confirm it with --yes"
+            )));
+        }
+        output::print_note(&problem);
+        Ok(())
     }
 
     /// Counts or removes the keys that the backup lacks, if that was requested.
@@ -187,11 +226,7 @@ impl RestoreCommand {
         if !self.exact || pass == Pass::Add {
             return Ok(0);
         }
-        let overview = global
-            .link()
-            .call_until_answered(OverviewRequest::default())
-            .await;
-        let now_ms = overview?.time_ms;
+        let now_ms = overview(global).await?.time_ms;
         Ok(restore.remove_others(pass, now_ms).await?)
     }
 
@@ -237,11 +272,19 @@ impl RestoreCommand {
             &outcome,
             &format!(
                 "restored {}{removal} in {seconds:.1} s",
-                format_count(written.keys - written.expired - written.different, "key")
+                format_count(
+                    written.keys - written.expired - written.locks - written.different,
+                    "key"
+                )
             ),
         );
         Ok(())
     }
+}
+
+async fn overview(global: &Global) -> Result<OverviewResponse, Failure> {
+    let link = global.link();
+    Ok(link.call_until_answered(OverviewRequest::default()).await?)
 }
 
 /// Runs one pass with a progress bar. Returns its tally and its duration in seconds.

@@ -45,7 +45,7 @@ async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<
     let (keys, checksum) = manifest::files(backup).fold((0, 0), |(keys, sum), file| {
         (keys + file.keys, file.checksum.wrapping_add(sum))
     });
-    let came_back = found.equal + found.expired;
+    let came_back = found.equal + found.expired + found.locks;
     if (came_back, found.checksum) != (keys, checksum) {
         return Err(Failure::Refused(format!(
             "backup {id} lists {keys} keys with checksum {checksum:016x}, but {came_back} were \
