@@ -4,6 +4,7 @@ mod archive;
 mod bad_input;
 mod bucket;
 mod encryption;
+mod expiry;
 mod faults;
 mod fence;
 mod history;

@@ -214,6 +214,14 @@ impl Location {
         Ok(contents_of(&self.marker().await?))
     }
 
+    /// Returns the id of the cluster that has claimed the location, or 0 if the marker names none.
+    pub async fn cluster_id(&self) -> Result<u64, Error> {
+        let marker = self.marker().await?;
+        let text = String::from_utf8_lossy(&marker);
+        let id = text.split_once(" of cluster ").map(|(_, id)| id.trim());
+        Ok(id.and_then(|it| it.parse().ok()).unwrap_or(0))
+    }
+
     /// Returns whether the location was claimed with a key.
     pub async fn is_encrypted(&self) -> Result<bool, Error> {
         match self.is_encrypted.get() {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_keys::cluster_version::{ENCRYPTION_FROM, UNITS_FROM};
+use tinykv_keys::cluster_version::{ENCRYPTION_FROM, EXPIRY_DELAY_FROM, UNITS_FROM};
 use tinykv_keys::{Bounds, Database, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
@@ -43,7 +43,7 @@ pub struct Restore<'a> {
     pub place: &'a Location,
     /// A location with the same files, from which this process reads them itself.
     pub nearby: &'a Location,
-    /// The backup's manifest.
+    /// The backup's manifest. Its `clock_lag_ms` is taken to count from the target cluster's time.
     pub manifest: &'a Manifest,
     /// The prefix that selects keys in the backup.
     pub prefix: Bytes,
@@ -80,6 +80,12 @@ impl Restore<'_> {
                 .require_version(ENCRYPTION_FROM, "encrypted backups")
                 .await?;
         }
+        if self.expiry_delay_ms() > 0 {
+            // An older store would let the keys expire early.
+            self.cluster
+                .require_version(EXPIRY_DELAY_FROM, "backups of a cluster whose clock lagged")
+                .await?;
+        }
         if pass != Pass::Compare {
             self.split().await?;
         }
@@ -111,6 +117,15 @@ impl Restore<'_> {
             })
             .await?;
         Ok(total.into_inner())
+    }
+
+    /// Returns the time that is added to each expiry, so that the key keeps the time it had left. The backup's
+    /// own cluster continues the time in which the expiries are given.
+    fn expiry_delay_ms(&self) -> u64 {
+        if self.manifest.cluster_id == self.cluster.cluster_id() {
+            return 0;
+        }
+        self.manifest.clock_lag_ms.try_into().unwrap_or(0)
     }
 
     /// Returns whether the new prefix would take keys out of their databases.
@@ -185,6 +200,7 @@ impl Restore<'_> {
             start_key: encode_cursor(file.family(), cursor),
             writes: pass != Pass::Compare,
             keeps_values: pass == Pass::Add,
+            expiry_delay_ms: self.expiry_delay_ms(),
             skips_databases: self.prefixes_all_keys() && has_databases(file),
         };
         let answer = self.cluster.restore_file(region.leader.store_id, request);

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_backup::{contains, file};
+use tinykv_command::value::PlacementTime;
 use tinykv_keys::Database;
 use tinykv_machine::space;
 use tinykv_proto::backup::{Cursor, Family, File, Pair, RestoreFileRequest};
 use tinykv_replica::RegionState;
+use tinykv_types::portable::{Chunk, Element};
 
 use super::pairs::is_internal;
 
@@ -121,5 +123,30 @@ fn select_pairs(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pai
         }
         (&pair.key, pair.offset) >= (&start.key, start.offset)
     });
+    if request.expiry_delay_ms > 0 {
+        for pair in &mut pairs {
+            delay_expiries(pair, family, request.expiry_delay_ms);
+        }
+    }
     pairs
+}
+
+/// Delays the expiry of a pair, and those of the fields in its chunk.
+fn delay_expiries(pair: &mut Pair, family: Family, delay_ms: u64) {
+    let delay = |time: PlacementTime| PlacementTime(time.0.saturating_add(delay_ms));
+    if pair.expires_at_ms > 0 {
+        pair.expires_at_ms = delay(PlacementTime(pair.expires_at_ms)).0;
+    }
+    // A damaged chunk is reported when it is restored.
+    if family == Family::Collections
+        && let Some(mut chunk) = Chunk::decode(&pair.value)
+    {
+        chunk.expires_at = chunk.expires_at.map(delay);
+        for element in &mut chunk.elements {
+            if let Element::Field { expires_at, .. } = element {
+                *expires_at = expires_at.map(delay);
+            }
+        }
+        pair.value = chunk.encode();
+    }
 }

@@ -15,6 +15,7 @@ const KEPT_KEYS_MAX: usize = 1024;
 /// The unread keys of one family, under their new prefix.
 struct KeyReader<'a> {
     restore: &'a Restore<'a>,
+    /// The present, in the time of the backup's expiries.
     now_ms: u64,
     /// The first is being read if there are blocks.
     files: VecDeque<&'a File>,
@@ -33,7 +34,7 @@ impl Restore<'_> {
         }
         let reader = |family: Family| KeyReader {
             restore: self,
-            now_ms,
+            now_ms: now_ms.saturating_sub(self.expiry_delay_ms()),
             files: self
                 .files()
                 .into_iter()

@@ -13,12 +13,13 @@ use tempfile::TempDir;
 use tinykv_archive::periods::wall_ms;
 use tinykv_archive::{Archive, Moment, RestorePoint, Timing, orders};
 use tinykv_backup::{Error, Location, manifest};
+use tinykv_client::Timestamp;
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::output;
 use tinykv_console::progress::Progress;
 use tinykv_keys::RoutingKey;
-use tinykv_proto::archive::{Inspect, Promotion, Role};
+use tinykv_proto::archive::{Cut, Inspect, Promotion, Role};
 use tinykv_proto::backup::{Manifest, StartRequest};
 use tinykv_proto::placement::Configuration;
 use tinykv_records::UtcTime;
@@ -32,6 +33,9 @@ use crate::playground;
 const STALL_TIME_MAX: Duration = Duration::from_secs(180);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A cut's two times can differ by this much although the cluster's time follows the wall clock.
+const IGNORED_LAG_MS_MAX: u64 = 2_000;
 
 /// The argument that selects a cut.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +138,9 @@ pub(super) async fn back_up(
     let done = playground::with_temporary_cluster(work).await;
     done.map_err(space::explain)?;
     let manifest = Manifest {
+        cluster_id: archive.place.cluster_id().await?,
         timestamp: point.cut.timestamp,
+        clock_lag_ms: clock_lag_ms(&point.cut),
         configuration: configuration(archive, point.batch).await?,
         ..place.manifest(None).await?
     };
@@ -143,6 +149,13 @@ pub(super) async fn back_up(
         manifest,
         _dir: dir,
     })
+}
+
+/// Returns how far the cluster's time was behind the wall clock at a cut.
+fn clock_lag_ms(cut: &Cut) -> i64 {
+    let lag_ms = wall_ms(cut).checked_signed_diff(Timestamp(cut.timestamp).unix_ms());
+    let lag_ms = lag_ms.filter(|it| it.unsigned_abs() > IGNORED_LAG_MS_MAX);
+    lag_ms.unwrap_or(0)
 }
 
 /// Returns the users and settings as of a batch.

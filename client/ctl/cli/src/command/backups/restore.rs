@@ -59,6 +59,12 @@ impl RestoreCommand {
         );
         let cluster = Cluster::new(global.link());
         let restore_from = async |[place, nearby]: [&Location; 2], manifest: &Manifest, time| {
+            // This cluster's time may differ from the wall clock too.
+            let own_lag_ms = overview(global).await?.clock_ahead_ms;
+            let manifest = &Manifest {
+                clock_lag_ms: manifest.clock_lag_ms.saturating_sub(own_lag_ms),
+                ..manifest.clone()
+            };
             let restore = Restore {
                 cluster: &cluster,
                 place,

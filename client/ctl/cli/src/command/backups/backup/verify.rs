@@ -22,13 +22,18 @@ pub(super) async fn run(chosen: &BackupSelector, global: &Global) -> Result<(), 
 }
 
 async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<(), Failure> {
+    // The checksum covers the expiries of collections, so they must stay as they are stored.
+    let undelayed = Manifest {
+        clock_lag_ms: 0,
+        ..backup.clone()
+    };
     let round_trip = async |link: Link| {
         let cluster = Cluster::new(link);
         let restore = Restore {
             cluster: &cluster,
             place,
             nearby: place,
-            manifest: backup,
+            manifest: &undelayed,
             prefix: Bytes::new(),
             new_prefix: Bytes::new(),
         };
