@@ -51,7 +51,7 @@ async fn options_that_are_not_given_keep_their_values() {
 }
 
 #[tokio::test]
-async fn a_stop_archives_the_last_writes_or_says_that_it_could_not() {
+async fn a_stop_archives_the_last_writes_or_is_refused() {
     let cluster = cluster(1).await;
     cluster.json("archive start a --wait");
     fill(&cluster, 1).await;
@@ -60,9 +60,18 @@ async fn a_stop_archives_the_last_writes_or_says_that_it_could_not() {
 
     cluster.json("archive start b --wait");
     let [archive, lost] = ["b", "lost"].map(|it| cluster.log_dir().join(it));
+    fs::rename(&archive, &lost).expect("renamed");
+    cluster.json("put late v");
+    cluster.assert_refused("archive stop", "give them up with --force");
+    fs::rename(&lost, &archive).expect("renamed");
+    await_archive(&cluster, |it| it["error"].is_null());
+    await_cut(&cluster, &cluster);
+    let plan = cluster.json("restore b --at latest --prefix late --dry-run");
+    assert_eq!(plan["equal"], 1);
+
     fs::rename(archive, lost).expect("renamed");
     cluster.json("put k001 v");
-    assert_eq!(cluster.json("archive stop")["is_complete"], false);
+    assert_eq!(cluster.json("archive stop --force")["is_complete"], false);
 }
 
 #[tokio::test]

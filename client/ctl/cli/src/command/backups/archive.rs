@@ -31,7 +31,11 @@ pub(crate) enum ArchiveCommand {
     /// Archive every write from now on, or change the options of the archive
     Start(lifecycle::Start),
     /// Archive the last writes, and stop archiving; the files stay
-    Stop,
+    Stop {
+        /// Stop even if the last writes cannot be archived, as when the archive is lost
+        #[arg(long)]
+        force: bool,
+    },
     /// Show the times that can be restored; exit code 1 if something is wrong
     Status {
         /// Read this archive instead of asking the cluster
@@ -55,7 +59,7 @@ impl ArchiveCommand {
         let site = Site::connect(global.link());
         match self {
             ArchiveCommand::Start(start) => start.run(global).await,
-            ArchiveCommand::Stop => lifecycle::stop(&site.await?, global).await,
+            ArchiveCommand::Stop { force } => lifecycle::stop(&site.await?, force, global).await,
             ArchiveCommand::Status { url: None } => show_status(&site.await?, global).await,
             ArchiveCommand::Status { url: Some(url) } => {
                 show_periods(&Archive::open(Location::open(&url)?).await?, global).await

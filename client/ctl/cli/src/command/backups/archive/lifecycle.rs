@@ -71,7 +71,7 @@ impl Start {
     }
 }
 
-pub(super) async fn stop(site: &Site, global: &Global) -> Result<(), Failure> {
+pub(super) async fn stop(site: &Site, is_forced: bool, global: &Global) -> Result<(), Failure> {
     let state = site.state().await?;
     let record = state.record.unwrap_or_default();
     orders::stop(&mut record.clone())?;
@@ -79,6 +79,12 @@ pub(super) async fn stop(site: &Site, global: &Global) -> Result<(), Failure> {
         return show_status(site, global).await;
     };
     let (last, problem) = await_last_writes(site, state.time_ms, global).await?;
+    if let Some(problem) = problem.as_ref().filter(|_| !is_forced) {
+        return Err(Failure::Refused(format!(
+            "the last writes cannot be archived ({problem})\nthe archive continues, and the stores keep \
+             those writes: try again when it works, or give them up with --force"
+        )));
+    }
     site.order(&orders::stop).await?;
 
     // A standby can then warn that its promotion stops no primary.
