@@ -29,6 +29,9 @@ pub(crate) enum StandbyCommand {
         /// Confirm that the standby cannot be promoted until it is loaded
         #[arg(long)]
         yes: bool,
+        /// Return while the standby is still loading
+        #[arg(long)]
+        no_wait: bool,
     },
     /// Replay the rest of the archive, apply its users and settings, stop the old primary, and serve clients;
     /// a planned move begins with `archive switch-over` at the primary
@@ -45,9 +48,12 @@ pub(crate) struct Follow {
     /// a promotion then leaves the primary running
     #[arg(long, value_name = "TIME")]
     until: Option<PastTime>,
-    /// Wait until the standby has all that is archived by now
+    /// Wait until the standby has all that is archived by now [default]
     #[arg(long)]
     wait: bool,
+    /// Return while the standby is still loading
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
 }
 
 impl StandbyCommand {
@@ -56,7 +62,11 @@ impl StandbyCommand {
         match self {
             StandbyCommand::Follow(follow) => follow.run(&site, global).await?,
             StandbyCommand::Status => {}
-            StandbyCommand::Reload { yes } => reload(&site, yes).await?,
+            StandbyCommand::Reload { yes, no_wait } => {
+                reload(&site, yes).await?;
+                let is_loaded = |it: &Record| no_wait || it.cut.is_some();
+                site.wait_until(global.timeout, &is_loaded).await?;
+            }
             StandbyCommand::Cancel => return cancel(&site, global).await,
             StandbyCommand::Promote(promote) => return promote.run(&site, global).await,
         }
@@ -156,7 +166,7 @@ impl Follow {
         }
         let is_done = |it: &Record| {
             it.is_entered
-                && (!self.wait || it.cut.is_some_and(|cut| cut.timestamp >= goal.timestamp))
+                && (self.no_wait || it.cut.is_some_and(|cut| cut.timestamp >= goal.timestamp))
         };
         site.wait_until(global.timeout, &is_done).await.map(drop)
     }

@@ -28,9 +28,12 @@ pub(crate) struct Start {
     url: String,
     #[command(flatten)]
     options: Options,
-    /// Wait until the archive can be restored
+    /// Wait until the archive can be restored [default]
     #[arg(long)]
     wait: bool,
+    /// Return while the first base is still being written
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
     /// Confirm a shorter history
     #[arg(long)]
     yes: bool,
@@ -65,7 +68,7 @@ impl Start {
         }
         site.order(&|it| orders::start(it, &target)).await?;
         site.warn_of_hashes(&target).await?;
-        site.wait_until(global.timeout, &|it| !self.wait || it.restorable_from > 0)
+        site.wait_until(global.timeout, &|it| self.no_wait || it.restorable_from > 0)
             .await?;
         show_status(&site, global).await
     }

@@ -20,6 +20,9 @@ use super::adoption::Adoption;
 /// Maximum wait for the last batches before a promotion is planned.
 const REPLAY_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// Maximum wait for the first batch of a new archive that has reported a problem.
+const FIRST_BATCH_WAIT_MAX: Duration = Duration::from_secs(30);
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Promote {
     /// Write a new archive from the first write on, which the old primary can follow after a switch-over
@@ -87,6 +90,9 @@ impl Promote {
         })
         .await?;
         show_origin(self.await_outcome(site, global).await?, global);
+        if target.is_some() {
+            await_first_batch(site).await?;
+        }
         Ok(())
     }
 
@@ -109,6 +115,19 @@ impl Promote {
         site.await_open_stores().await;
         Ok(record.origin)
     }
+}
+
+/// Fails unless the new archive of a promoted cluster begins.
+async fn await_first_batch(site: &Site) -> Result<(), Failure> {
+    let has_begun = |it: &Record| it.batch > 0;
+    let begun = site
+        .wait_until(Some(FIRST_BATCH_WAIT_MAX), &has_begun)
+        .await;
+    begun.map(drop).map_err(|it| {
+        it.with_line(
+            "this cluster is promoted and serves clients, but its new archive has not begun",
+        )
+    })
 }
 
 /// Waits until a standby has the archive's newest batch, whose users and settings the plan is to show.
