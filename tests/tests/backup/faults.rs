@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use tinykv_cluster::{Cluster, Tmpfs, scenario, skip};
+use tinykv_cluster::{Cluster, Node, Tmpfs, scenario, skip};
 
 use super::{cluster, files, fill};
 
@@ -14,6 +14,10 @@ async fn each_process_is_killed_during_a_backup() {
         fill(&cluster, seed).await;
         cluster.json("backup create b");
         cluster.kill(node).expect("killed");
+        if node == Node::Store(0) {
+            // That store may have a process of a clone.
+            assert_eq!(cluster.ctl(&["clone", "list"]).status.code(), Some(2));
+        }
         cluster.start(node).expect("started");
         scenario::wait(&mut cluster).await.expect("whole again");
         // The command is rejected while the first backup is in progress.

@@ -72,7 +72,7 @@ impl CloneCommand {
             &global.credentials,
             START_TIMEOUT,
         );
-        let mut children = list(&parents).await?;
+        let (mut children, silent) = list(&parents).await?;
         let (name, action) = match self {
             CloneCommand::List => {
                 output::list(
@@ -90,7 +90,7 @@ impl CloneCommand {
                         ]
                     },
                 );
-                return Ok(());
+                return check_all_answered(&silent, "their clones are not listed");
             }
             CloneCommand::Create { name, .. } if children.iter().any(|it| it.name == name) => {
                 return Err(Failure::Refused(format!(
@@ -111,6 +111,9 @@ impl CloneCommand {
             CloneCommand::Stop { name } => (name, CloneAction::Stop),
         };
         children.retain(|child| child.name == name);
+        if children.is_empty() {
+            check_all_answered(&silent, &format!("only they can have a clone `{name}`"))?;
+        }
         let first = children.first().ok_or_else(|| {
             Failure::Refused(format!("there is no clone `{name}`: see `clone list`"))
         })?;
@@ -120,6 +123,9 @@ impl CloneCommand {
             CloneAction::Stop => "stopped",
             _ => "removed",
         };
+        let effect =
+            format!("clone {name} is {state} except there: repeat the command when they are back");
+        check_all_answered(&silent, &effect)?;
         global.show(
             &json!({"name": name, "state": state}),
             &format!("clone {name} is {state}"),
@@ -212,8 +218,9 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
 }
 
 /// Lists the processes of all clones, sorted by clone name, with the placement driver first in each
-/// clone.
-async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
+/// clone. Also returns the names of the parents that did not answer.
+async fn list(parents: &[Process]) -> Result<(Vec<Child>, Vec<String>), Failure> {
+    let mut silent = Vec::new();
     let (mut children, request) = (Vec::new(), request(CloneAction::List, ""));
     for (host, answer) in parents
         .iter()
@@ -221,7 +228,8 @@ async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
     {
         match answer {
             Err(Failure::Unreachable(sentence)) => {
-                output::print_note(&format!("{sentence}, and is left out"))
+                output::print_note(&format!("{sentence}, and is left out"));
+                silent.push(host.name.clone());
             }
             answer => children.extend(answer?.into_iter().map(|it| Child {
                 name: it.name,
@@ -235,7 +243,18 @@ async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
         }
     }
     children.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(children)
+    Ok((children, silent))
+}
+
+/// Fails if a result is partial because of the `silent` parents.
+fn check_all_answered(silent: &[String], effect: &str) -> Result<(), Failure> {
+    if silent.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Unreachable(format!(
+        "some processes did not answer ({}), so {effect}",
+        silent.join(", ")
+    )))
 }
 
 fn request(action: CloneAction, name: &str) -> ManageRequest {
