@@ -33,6 +33,7 @@ pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub(crate) use integrity::{integrity_to_proto, pass_from_proto};
 pub(crate) use network::network_to_proto;
 pub use operators::manual_from_proto;
+pub use rows::requires_authentication;
 pub(crate) use rows::{rows_to_proto, state_copy, state_from_rows};
 pub use tombstones::{removed_to_proto, tombstone_report_from_proto};
 

@@ -1,6 +1,7 @@
 //! Converts the rows of the replicated state to and from their messages.
 
 use tinykv_proto::pdpb::{StateCopy, StateRow};
+use tinykv_proto::placement::Configuration;
 
 use crate::state::{RestoreError, Row, RowChange, State};
 
@@ -33,4 +34,11 @@ pub(crate) fn rows_to_proto(changes: Vec<RowChange>) -> Vec<StateRow> {
 
 fn row_to_proto(Row { key, value }: Row) -> StateRow {
     StateRow { key, value }
+}
+
+/// Returns whether the cluster of a backup or an archive had authentication enabled. A backup from before 0.2.0
+/// shows that only in its users. Users that cannot be decoded count as enabled.
+pub fn requires_authentication(saved: &Configuration) -> bool {
+    let is_open = || state_from_rows(&saved.users).is_ok_and(|it| !it.policy().is_enabled);
+    saved.requires_authentication || (!saved.users.is_empty() && !is_open())
 }

@@ -32,7 +32,7 @@ impl Service {
             configuration: Some(Configuration {
                 users,
                 settings,
-                requires_authentication: false,
+                requires_authentication: state.policy().is_enabled,
             }),
         })
     }

@@ -18,6 +18,12 @@ async fn a_new_cluster_gets_the_users_and_settings_of_a_backup() {
     }
     new.refused(&format!("restore {plain} --with-users"), "has no users")
         .await;
+    new.refused(&format!("restore {plain} --yes"), "were protected")
+        .await;
+    new.done(&format!(
+        "restore {plain} --prefix a/ --to open/ --without-users"
+    ))
+    .await;
     new.done("config set hot_limit 2").await;
     let restore = format!("restore {full} --with-users --with-settings");
     let dry_run = format!("{restore} --dry-run");
@@ -25,6 +31,8 @@ async fn a_new_cluster_gets_the_users_and_settings_of_a_backup() {
         new.ctl(&dry_run).await.status.success()
     })
     .await;
+    new.refused(&format!("restore {full}"), "were protected")
+        .await;
     new.refused(&restore, "hot_limit from 2 to 9: confirm")
         .await;
     assert!(new.done(&dry_run).await.contains("add user reader"));

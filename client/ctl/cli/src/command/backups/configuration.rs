@@ -1,19 +1,20 @@
-//! Users and settings in backups: the flags, and their part of `restore`.
+//! Users and settings in backups: their part of `restore`.
 
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_placement::convert::requires_authentication;
 use tinykv_proto::backup::Manifest;
 use tinykv_proto::placement::{Configuration, RestoreConfigurationRequest};
 
-use crate::command::security::auth::{await_revision, check_all_have_tls};
+use crate::command::security::auth::{await_revision, check_all_have_tls, fetch_policy};
 use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Parts {
-    /// Include users with their password hashes, roles, and whether authentication is enabled
+    /// Also restore users with their password hashes, roles, and whether authentication is enabled
     #[arg(long, requires = "url")]
     pub(super) with_users: bool,
-    /// Include the cluster's settings, placement rules and kept prefixes
+    /// Also restore the cluster's settings, placement rules and kept prefixes
     #[arg(long, requires = "url")]
     pub(super) with_settings: bool,
 }
@@ -46,7 +47,7 @@ impl Parts {
                 rows.clear();
             } else if rows.is_empty() {
                 return Err(Failure::Refused(format!(
-                    "this backup has no {name}: it was created without --with-{name}"
+                    "this backup has no {name}: they were left out when it was created"
                 )));
             }
         }
@@ -64,6 +65,12 @@ impl Parts {
             changes: [plan.additions, plan.overwrites].concat(),
         })
     }
+}
+
+/// Returns whether the backup's keys were protected by authentication, and this cluster has none.
+pub(super) async fn loses_protection(backup: &Manifest, global: &Global) -> Result<bool, Failure> {
+    let was_protected = backup.configuration.iter().any(requires_authentication);
+    Ok(was_protected && !fetch_policy(global).await?.is_enabled)
 }
 
 impl ConfigurationPlan {

@@ -18,7 +18,7 @@ use tinykv_records::text::escaped;
 use tokio::time::sleep;
 
 use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
-use super::configuration::Parts;
+use super::configuration::{Parts, loses_protection};
 use super::past::{self, PastTime};
 
 /// The longest wait for the cluster's time to pass the backup's.
@@ -42,6 +42,9 @@ pub(crate) struct RestoreCommand {
     exact: bool,
     #[command(flatten)]
     parts: Parts,
+    /// Restore keys that authentication protected into a cluster that has none
+    #[arg(long, conflicts_with = "with_users")]
+    without_users: bool,
     /// Overwrite keys, users, roles and settings that differ in the cluster, including keys written
     /// during the restore
     #[arg(long)]
@@ -130,6 +133,7 @@ impl RestoreCommand {
             Some(time) => (format!("the state of {time}"), "try an earlier time"),
             None => (format!("backup {id}"), "`backup show` lists its ranges"),
         };
+        self.check_protection(restore.manifest, global).await?;
         let configuration = self.parts.plan(restore.manifest, global).await?;
         let (found, _) = run_pass(restore, Pass::Compare)
             .await
@@ -194,6 +198,20 @@ impl RestoreCommand {
         // Grants must protect the keys, and kept prefixes must limit splits, before any key arrives.
         configuration.apply(self.yes, global).await?;
         self.write_keys(restore, outcome, global).await
+    }
+
+    /// Fails if protected keys would become open, unless a flag has chosen that. A dry run only says so.
+    async fn check_protection(&self, backup: &Manifest, global: &Global) -> Result<(), Failure> {
+        if self.parts.with_users || self.without_users || !loses_protection(backup, global).await? {
+            return Ok(());
+        }
+        let problem = "these keys were protected by authentication, which is off in this cluster: restore their \
+            users with --with-users, run `auth enable` first, or leave the keys open with --without-users";
+        if !self.dry_run {
+            return Err(Failure::Refused(problem.to_owned()));
+        }
+        output::print_note(problem);
+        Ok(())
     }
 
     /// Waits until the cluster's fencing tokens, which are timestamps, exceed all in the backup's data.
