@@ -88,7 +88,7 @@ fn a_lost_region_is_skipped_by_a_backup_and_then_given_up() {
     site.until_reported("have no good replica");
 
     // A whole backup waits for the lost keys, and must not delay the partial one.
-    site.run("backup create backups");
+    site.run("backup create backups --per-region --no-wait");
     site.run("backup create backups --skip-unavailable --wait");
     for line in ["backup verify backups", "restore backups --dry-run"] {
         let partial = site.0.json(line);

@@ -53,7 +53,7 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
     );
 
     // A schedule that cannot remove old backups is reported as a problem until it is cancelled.
-    cluster.json(&format!("backup schedule {URL} --every 1h --keep 1"));
+    cluster.json(&format!("backup schedule {URL} --every 1h --keep 1 --yes"));
     cluster.poll_until(&["backup", "schedule"], |it| {
         it.contains("older backups were not removed")
     });

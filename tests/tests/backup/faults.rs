@@ -12,7 +12,7 @@ async fn each_process_is_killed_during_a_backup() {
     let mut cluster = cluster(3).await;
     for (node, seed) in cluster.nodes().into_iter().zip(1..) {
         fill(&cluster, seed).await;
-        cluster.json("backup create b");
+        cluster.json("backup create b --no-wait");
         cluster.kill(node).expect("killed");
         if node == Node::Store(0) {
             // That store may have a process of a clone.

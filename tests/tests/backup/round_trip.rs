@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
+use serde_json::json;
 use tinykv_client::Expiry;
 use tinykv_cluster::http;
 use tinykv_cluster::operator::split;
@@ -22,8 +23,13 @@ async fn another_cluster_gets_keys_expiry_and_transactions() {
         .expect("written");
     source.json("put --ttl 5000 session alive");
     source.json(&format!("txn put k05 short k35 {}", "long".repeat(2_000)));
-    let made = source.json("backup create b --wait");
+    let made = source.json("backup create b");
     assert_eq!(made["keys"], 504);
+    let listed = source.json("backup list b")[0].take();
+    assert_eq!(listed["id"], made["id"]);
+    for default in ["is_one_moment", "with_users", "with_settings"] {
+        assert_eq!(listed[default], true, "{default}");
+    }
     let restore = format!("restore {}", made["url"].as_str().expect("a URL"));
 
     split(&target.placements(), &["k25"], PATIENCE)
@@ -89,7 +95,38 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
         .expect("a page");
     assert!(metrics.contains("tinykv_backup_verified_timestamp_seconds 1"));
 
-    cluster.json("backup schedule b --every 1s --keep 1");
+    let schedule = |flags: &str| {
+        let mut schedule = cluster.json(&format!("backup schedule {flags}"))["schedule"].take();
+        let options = [
+            "every_ms",
+            "keep",
+            "is_one_moment",
+            "with_users",
+            "with_settings",
+        ];
+        json!(options.map(|it| schedule[it].take()))
+    };
+    let removal = "would remove 1 existing backup";
+    cluster.assert_refused("backup schedule --keep 9", "there is no schedule yet");
+    cluster.assert_refused("backup schedule b --every 1s --keep 1", removal);
+    assert_eq!(
+        schedule("empty --every 1h --keep 1"),
+        json!([3_600_000, 1, true, true, true])
+    );
+    assert_eq!(
+        schedule("--per-region --without-users"),
+        json!([3_600_000, 1, false, false, true])
+    );
+    assert_eq!(
+        schedule("empty --every 2h"),
+        json!([7_200_000, 1, false, false, true])
+    );
+    assert_eq!(
+        schedule("--keep all --one-moment"),
+        json!([7_200_000, null, true, false, true])
+    );
+    cluster.assert_refused("backup schedule b --keep 1", removal);
+    cluster.json("backup schedule b --every 1s --keep 1 --yes");
     cluster.poll_until(&["backup", "list", "b"], |list| {
         !list.contains(&second["id"].to_string())
     });

@@ -43,7 +43,7 @@ async fn backups_handle_s3_refusals_and_outages() {
     );
 
     fill(&cluster, 3).await;
-    cluster.json(&format!("backup create {URL}"));
+    cluster.json(&format!("backup create {URL} --no-wait"));
     server.kill().await.expect("killed");
     cluster.assert_refused(&format!("backup list {URL}"), "Connection refused");
     let _server = minio::start(&program, cluster.log_dir(), &address).await;

@@ -25,6 +25,6 @@ async fn status_forgets_removed_backups() {
     cluster.json("backup create b --wait");
     cluster.json("backup verify b");
     wait_for(true, true);
-    cluster.json("backup schedule b --every 1h --keep 1");
+    cluster.json("backup schedule b --every 1h --keep 1 --yes");
     wait_for(true, false);
 }

@@ -11,8 +11,8 @@ async fn a_new_cluster_gets_the_users_and_settings_of_a_backup() {
         "config set hot_limit 9",
         "region keep cart/",
         "put a/1 value",
-        &format!("backup create {plain} --with-settings --wait"),
-        &format!("backup schedule {full} --every 1d --with-users --with-settings"),
+        &format!("backup create {plain} --without-users"),
+        &format!("backup schedule {full} --every 1d"),
     ] {
         old.done(line).await;
     }

@@ -42,7 +42,7 @@ const HINTS: [(&str, &str); 9] = [
     ("endpoint", "`tinykv-ctl status`"),
     (
         "snapshot",
-        "`tinykv-ctl backup create DIR --wait`, and `tinykv-ctl restore DIR`",
+        "`tinykv-ctl backup create DIR`, and `tinykv-ctl restore DIR`",
     ),
     ("set", "`tinykv-ctl put KEY VALUE`"),
     (

@@ -84,9 +84,9 @@ impl fmt::Display for Backups {
                 url,
                 every_ms,
                 keep,
+                is_one_moment,
                 with_users,
                 with_settings,
-                ..
             }) => {
                 let keep = keep.map_or("all".to_owned(), |keep| keep.to_string());
                 write!(
@@ -94,6 +94,9 @@ impl fmt::Display for Backups {
                     "; every {} to {url}, keeping {keep}",
                     format_duration(*every_ms)
                 )?;
+                if !is_one_moment {
+                    write!(f, ", per region")?;
+                }
                 if let Some(parts) = describe_parts(*with_users, *with_settings) {
                     write!(f, ", with {parts}")?;
                 }

@@ -1,6 +1,9 @@
 //! `backup`: defines the subcommands and implements those that only list, show or delete backups.
 
+mod contents;
 mod create;
+mod follow;
+mod schedule;
 mod verify;
 
 use std::collections::BTreeSet;
@@ -18,11 +21,11 @@ use tinykv_records::text::{KeyRange, escaped, truncate_key};
 use super::encryption::{KeyIds, warn_if_plain};
 use crate::status::describe_parts;
 
-pub(super) use create::follow_progress;
+pub(super) use follow::{Backup, Goal};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Create a backup; the files of unchanged regions are reused
+    /// Create a backup of all keys, users and settings; the files of unchanged regions are reused
     Create(create::Create),
     /// List the backups at a location, oldest first
     List(Url),
@@ -47,8 +50,8 @@ pub(crate) enum BackupCommand {
         #[arg(long, value_name = "N")]
         last: NonZeroUsize,
     },
-    /// Show, set or turn off the backup schedule
-    Schedule(create::Schedule),
+    /// Show, set or turn off the backup schedule; an option that is not given keeps its value
+    Schedule(schedule::Schedule),
 }
 
 #[derive(Debug, clap::Args)]

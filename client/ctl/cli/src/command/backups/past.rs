@@ -25,7 +25,7 @@ use tinykv_proto::placement::Configuration;
 use tinykv_records::UtcTime;
 use tokio::time::{Instant, sleep};
 
-use super::backup::follow_progress;
+use super::backup::{Backup, Goal};
 use super::orders::{POLL_INTERVAL, Site};
 use crate::playground;
 
@@ -123,17 +123,15 @@ pub(super) async fn back_up(
             it.role() == Role::Primary && it.is_entered
         })
         .await?;
-        let (store, started) = site
-            .cluster
-            .start(&StartRequest {
-                url: place.url().to_owned(),
-                ..StartRequest::default()
-            })
-            .await?;
-        let bar = Progress::new(Some(0));
-        let done = follow_progress(&site.cluster, store, &started.id, &bar, None).await;
-        bar.finish();
-        done
+        // The temporary cluster has no clients, and not the archive's users.
+        let request = StartRequest {
+            url: place.url().to_owned(),
+            is_per_region: true,
+            without_users: true,
+            without_settings: true,
+            ..StartRequest::default()
+        };
+        Backup::run(&site.cluster, &request, Goal::Complete, None).await
     };
     let done = playground::with_temporary_cluster(work).await;
     done.map_err(space::explain)?;
