@@ -32,7 +32,7 @@ async fn an_exact_restore_undoes_writes_of_every_kind() {
     cluster.json("role add readers read --prefix k");
     let (before, time) = (cluster.json("txn scan"), archived_time(&cluster));
 
-    cluster.json("del --prefix k2 --yes");
+    cluster.json("del --prefix k2 --raw --yes");
     cluster.json("txn put k1-a 3 k2-new 4");
     call(&format!(
         "MSET{}",
@@ -170,6 +170,7 @@ async fn a_full_archive_fails_no_write_and_fills_no_store() {
     let cluster = scenario::start(cluster.expect("a plan"))
         .await
         .expect("it starts");
+    cluster.json("config set replica_count 1");
     cluster.json("archive start ../target --wait");
     fill(&cluster, 0).await;
     await_archive(&cluster, |it| {

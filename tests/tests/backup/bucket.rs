@@ -2,44 +2,37 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use tinykv_cluster::Cluster;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 use super::{cluster, fill};
 
-const URL: &str = "s3://bucket/path";
+pub(super) const URL: &str = "s3://bucket/path";
 
 /// A bucket that rejects deletes.
 #[derive(Default)]
-struct Bucket {
+pub(super) struct Bucket {
     /// The contents of each object, and the year of its upload.
     objects: BTreeMap<String, (Bytes, u32)>,
     /// Number of uploads. Each advances the clock by a year, so leftover locks have always expired.
     uploads: u32,
     /// Number of upcoming data uploads to reject with status 503.
-    refusals: u32,
+    pub(super) refusals: u32,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
-    let bucket = Arc::new(Mutex::new(Bucket::default()));
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let credentials = format!(
-        "AWS_ENDPOINT_URL=http://{}\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n",
-        listener.local_addr().expect("it is bound")
-    );
-    let router = axum::Router::new()
-        .fallback(serve)
-        .with_state(Arc::clone(&bucket));
-    let mut server = tokio::task::JoinSet::new();
-    server.spawn(axum::serve(listener, router).into_future());
     let cluster = cluster(1).await;
-    std::fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
+    cluster.json("config set replica_count 1");
+    let (bucket, _server) = start(&cluster).await;
     fill(&cluster, 1).await;
 
     // This is one more than the number of attempts that a single request gets.
@@ -71,6 +64,23 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
     );
     cluster.json(&format!("backup schedule {URL} --off"));
     cluster.poll_until(&["status"], |_| true);
+}
+
+/// Starts a bucket, and gives the cluster its credentials. It serves until the tasks are dropped.
+pub(super) async fn start(cluster: &Cluster) -> (Arc<Mutex<Bucket>>, JoinSet<io::Result<()>>) {
+    let bucket = Arc::new(Mutex::new(Bucket::default()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let credentials = format!(
+        "AWS_ENDPOINT_URL=http://{}\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n",
+        listener.local_addr().expect("it is bound")
+    );
+    let router = axum::Router::new()
+        .fallback(serve)
+        .with_state(Arc::clone(&bucket));
+    let mut server = JoinSet::new();
+    server.spawn(axum::serve(listener, router).into_future());
+    std::fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
+    (bucket, server)
 }
 
 async fn serve(

@@ -53,6 +53,7 @@ async fn only_the_primary_follows_its_backup_schedule() {
     let (first, second) = primary_and_standby().await;
     let has_backup = |site: &Cluster| !site.json("status")["backups"]["completed_age_ms"].is_null();
     for site in [&first, &second] {
+        site.json("config set replica_count 1");
         site.json("backup schedule scheduled --every 1s --keep 1");
     }
     wait_until("the primary makes a backup", || has_backup(&first));

@@ -39,9 +39,9 @@ async fn another_cluster_gets_keys_expiry_and_transactions() {
     target.json("txn put k05 other");
     let before = &target.json("txn gc --hold reader --for 1h")["at"];
     target.assert_refused(&restore, "this would overwrite 2 keys");
-    assert_eq!(target.json("count")["count"], 1);
+    assert_eq!(target.json("count --raw")["count"], 1);
     assert_eq!(target.json(&format!("{restore} --yes"))["new"], 502);
-    for question in ["checksum", "txn scan"] {
+    for question in ["checksum --raw", "checksum --txn", "txn scan"] {
         assert_eq!(target.json(question), source.json(question));
     }
     assert_eq!(
@@ -68,6 +68,7 @@ async fn another_cluster_gets_keys_expiry_and_transactions() {
 #[tokio::test]
 async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
     let cluster = cluster(1).await;
+    cluster.json("config set replica_count 1");
     fill(&cluster, 1).await;
     let first = cluster.json("backup create b --wait");
     cluster.json("put k200 changed");

@@ -5,6 +5,7 @@ use super::cluster;
 #[tokio::test]
 async fn status_forgets_removed_backups() {
     let cluster = cluster(1).await;
+    cluster.json("config set replica_count 1");
     let wait_for = |completed: bool, verified: bool| {
         cluster.poll_until(&["status"], |status| {
             let has = |field| !status.contains(&format!(r#""{field}_age_ms": null"#));
