@@ -39,6 +39,23 @@ impl RoutingKey {
         RoutingKey(bytes)
     }
 
+    /// Returns the shortest boundary that is above `lower` and not above this one, which must be above
+    /// `lower`. It has the first bytes of this boundary's user key, and is an encoding if this one is.
+    ///
+    /// All users see the bounds of all regions, and a key may be a secret, such as the id of a login.
+    #[must_use]
+    pub fn shortest_above(&self, lower: &[u8]) -> RoutingKey {
+        let shorter = match memcomparable::decode(&self.0) {
+            Some(key) => proper_prefixes(&key)
+                .find(|it| memcomparable::compare(it, lower).is_gt())
+                .map(RoutingKey::of_encoded),
+            None => proper_prefixes(&self.0)
+                .find(|it| *it > lower)
+                .map(RoutingKey::cut_before_raw),
+        };
+        shorter.unwrap_or_else(|| self.clone())
+    }
+
     /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -94,4 +111,9 @@ pub fn keyspace_prefix(mode: KeyspaceMode, keyspace: u32) -> Option<[u8; 4]> {
 pub fn prefixed_key(mode: KeyspaceMode, keyspace: u32, key: &[u8]) -> Option<Vec<u8>> {
     let prefix = keyspace_prefix(mode, keyspace)?;
     Some([&prefix, key].concat())
+}
+
+/// Returns the prefixes of a key that are neither empty nor the whole key, shortest first.
+fn proper_prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (1..key.len()).map(|length| &key[..length])
 }

@@ -270,6 +270,15 @@ proptest! {
     }
 
     #[test]
+    fn a_shortened_boundary_still_separates_and_keeps_its_kind(one in point(), other in point()) {
+        prop_assume!(one != other);
+        let (lower, upper) = (one.clone().min(other.clone()), one.max(other));
+        let short = RoutingKey::from_stored(upper.clone()).shortest_above(&lower).into_bytes();
+        prop_assert!(lower < short && short <= upper);
+        prop_assert_eq!(memcomparable::is_encoding(&short), memcomparable::is_encoding(&upper));
+    }
+
+    #[test]
     fn a_boundary_before_an_engine_key_puts_the_key_in_the_right_half(key in dense_bytes(), below in dense_bytes()) {
         prop_assume!(!key.is_empty());
         let boundary = |at: &[u8]| engine::boundary_before(at).expect("data").into_bytes();

@@ -7,10 +7,12 @@
 //! here retries, because placement repeats its orders and oversized regions are measured again.
 //!
 //! * [`middle`]: finds a key that divides a region roughly in half.
+//! * `separator`: shortens a chosen boundary, so that it shows no more of a key than it must.
 //! * [`sizes`]: detects regions that have grown too large.
 //! * [`tag`]: keeps tagged keys together, unless a split key is named explicitly.
 
 pub mod middle;
+mod separator;
 pub mod sizes;
 pub mod tag;
 mod unit_spans;
@@ -22,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_keys::{KeyView, RoutingKey};
-use tinykv_lsm::LsmError;
+use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::{self, SplitRefusal};
@@ -211,11 +213,12 @@ impl Splitter {
         let keys = match places {
             SplitPoints::At(keys) => validate_keys(&region, keys)?,
             SplitPoints::Near(keys) => {
-                let edges = keys.into_iter().map(|key| align_to_tag(&region, key));
-                validate_keys(&region, edges.collect::<Result<_, _>>()?)?
+                validate_keys(&region, self.align_to_tags(&region, keys).await?)?
             }
             SplitPoints::Middle | SplitPoints::UncrossedMiddle => {
-                vec![align_to_tag(&region, self.middle(&region).await?)?]
+                let middle = self.read(&region, middle::find_split_key).await?;
+                let middle = middle.ok_or(SplitError::NoMiddle)?;
+                self.align_to_tags(&region, vec![middle]).await?
             }
         };
         if avoids_units
@@ -309,15 +312,34 @@ impl Splitter {
         }
     }
 
-    async fn middle(&self, region: &Arc<Region>) -> Result<RoutingKey, SplitError> {
+    /// Moves boundaries so that they divide no tag, and omits those for which that is impossible.
+    async fn align_to_tags(
+        &self,
+        region: &Arc<Region>,
+        boundaries: Vec<RoutingKey>,
+    ) -> Result<Vec<Bytes>, SplitError> {
+        let align = move |lsm: &Lsm, region: &Region| {
+            let edges = boundaries.into_iter();
+            edges
+                .filter_map(|it| tag::align_boundary(lsm, region, it).transpose())
+                .collect::<Result<Vec<_>, _>>()
+        };
+        let edges = self.read(region, align).await?;
+        if edges.is_empty() {
+            return Err(SplitError::OneTag);
+        }
+        Ok(edges.into_iter().map(|it| it.into_bytes().into()).collect())
+    }
+
+    /// Reads a region's data on a thread that may block on disk I/O.
+    async fn read<T: Send + 'static>(
+        &self,
+        region: &Arc<Region>,
+        look: impl FnOnce(&Lsm, &Region) -> Result<T, LsmError> + Send + 'static,
+    ) -> Result<T, SplitError> {
         let (lsm, region) = (self.platform.lsm().clone(), Arc::clone(region));
-        let found = self
-            .platform
-            .on_pool(move || middle::find_split_key(&lsm, &region));
-        match found.await {
-            Ok(Ok(Some(key))) => Ok(key),
-            Ok(Ok(None)) => Err(SplitError::NoMiddle),
-            Ok(Err(error)) => Err(SplitError::Engine(error)),
+        match self.platform.on_pool(move || look(&lsm, &region)).await {
+            Ok(found) => found.map_err(SplitError::Engine),
             Err(_closed) => Err(SplitError::ShuttingDown),
         }
     }
@@ -365,12 +387,6 @@ impl Splitter {
 
 fn to_proto(region: &Region) -> metapb::Region {
     region_to_proto(region, KeyView::Stored).expect("as it is stored no region is empty")
-}
-
-/// Moves a boundary so that it divides no tag.
-fn align_to_tag(region: &Region, boundary: RoutingKey) -> Result<Bytes, SplitError> {
-    let edge = tag::align_boundary(region, boundary).ok_or(SplitError::OneTag)?;
-    Ok(Bytes::from(edge.into_bytes()))
 }
 
 /// Sorts and deduplicates the split keys, and checks that each is strictly inside the region.

@@ -5,6 +5,9 @@
 //! share of the sample. The lowest score wins, and must not exceed `SHARE_MAX`. The boundary must
 //! also divide the newer half of the sample (`NEWER_SHARE_MAX`), because inserts of ascending keys
 //! look evenly spread overall although all future ones fall above the boundary.
+//!
+//! The result is the shortest boundary that divides the sample in the same way, because all users see
+//! the bounds of all regions.
 
 use tinykv_keys::{Bounds, RoutingKey, engine};
 use tinykv_node::regions::traffic::reservoir::Sample;
@@ -75,6 +78,15 @@ impl Load {
         load
     }
 
+    /// Returns the shortest boundary inside `bounds` that has the same requests on each side.
+    fn shorten(&self, bounds: &Bounds<'_>, boundary: &RoutingKey) -> RoutingKey {
+        let keys = self.firsts.iter().chain(self.lasts.iter().flatten());
+        let below = keys
+            .map(Vec::as_slice)
+            .filter(|key| *key < boundary.as_bytes());
+        boundary.shortest_above(below.fold(bounds.start, Ord::max))
+    }
+
     fn divided_at(&self, boundary: &[u8]) -> Division {
         let is_below = |last: &Option<Vec<u8>>| last.as_deref().is_some_and(|last| last < boundary);
         let below = self.lasts.partition_point(is_below);
@@ -131,7 +143,7 @@ pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, Div
     let middle = positions[positions.len() / 2];
     let newer = Load::new(samples.iter().filter(|sample| sample.position >= middle));
     if newer.divided_at(boundary.as_bytes()).larger_share() <= NEWER_SHARE_MAX {
-        Ok(boundary)
+        Ok(load.shorten(bounds, &boundary))
     } else {
         Err(DivideError::MovingHotspot)
     }
@@ -150,7 +162,8 @@ pub fn quantiles(bounds: &Bounds<'_>, samples: &[Sample], parts: usize) -> Vec<R
         division.below > 0 && 2 * parts * division.across < samples.len()
     });
     let boundaries = keys.into_iter().map(RoutingKey::from_stored);
-    boundaries.filter(|it| bounds.can_split_at(it)).collect()
+    let inside = boundaries.filter(|it| bounds.can_split_at(it));
+    inside.map(|it| load.shorten(bounds, &it)).collect()
 }
 
 /// Diagnoses why even the best boundary leaves `share` of the load in one part.

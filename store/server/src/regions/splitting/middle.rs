@@ -6,13 +6,15 @@ use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
 use tinykv_replica::{KeyRange, Region};
 
+use super::separator;
+
 /// Maximum number of keys scanned to find the middle of a region whose table indexes do not yield
 /// one.
 const SCAN_KEYS_MAX: usize = 10_000;
 /// Maximum number of bytes scanned to find the middle.
 const SCAN_BYTES_MAX: u64 = 32 << 20;
 
-/// Returns a boundary near the middle of the region by size, or `None` if no boundary leaves data
+/// Returns a short boundary near the middle of the region by size, or `None` if no boundary leaves data
 /// on both sides. Reads index blocks and, for a small region, its keys.
 ///
 /// A region holds several kinds of data, each in its own engine range. The middle of the largest
@@ -30,7 +32,9 @@ pub fn find_split_key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, 
         let middle = aligned
             .flatten()
             .or_else(|| lsm.approximate_middle(&range.start, &range.end));
-        if let Some(boundary) = middle.and_then(|key| boundary_inside(region, &key)) {
+        if let Some(key) = middle
+            && let Some(boundary) = separator_at(lsm, region, &key)?
+        {
             return Ok(Some(boundary));
         }
     }
@@ -42,13 +46,17 @@ pub fn find_split_key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, 
     Ok(None)
 }
 
-/// Returns the boundary before an engine key, if the region can be split there. For a page of the
-/// region's first key, returns the boundary after that collection.
-fn boundary_inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
+/// Returns the separator before an engine key, if the region has data on both sides. For a page of the
+/// region's first key, returns the separator after that collection.
+fn separator_at(
+    lsm: &Lsm,
+    region: &Region,
+    engine_key: &[u8],
+) -> Result<Option<RoutingKey>, LsmError> {
     let after = engine::attached_key(engine_key)
         .map(|key| RoutingKey::cut_before_raw(&[&key[..], &[0]].concat()));
-    let mut boundaries = engine::boundary_before(engine_key).into_iter().chain(after);
-    boundaries.find(|it| space::bounds(region).can_split_at(it))
+    let boundaries = engine::boundary_before(engine_key).into_iter().chain(after);
+    separator::find_first(lsm, region, boundaries)
 }
 
 /// Returns the middle of the data that a bounded scan reads from the start of a range.
@@ -71,7 +79,7 @@ fn middle_by_scan(
     let closest = candidates
         .iter()
         .min_by_key(|(_, before)| before.abs_diff(bytes / 2));
-    Ok(closest.and_then(|(key, _)| boundary_inside(region, key)))
+    closest.map_or(Ok(None), |(key, _)| separator_at(lsm, region, key))
 }
 
 #[cfg(test)]

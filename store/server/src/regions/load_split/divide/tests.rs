@@ -172,7 +172,7 @@ fn quantiles_of(parts: usize, request: impl Fn(u64) -> Span) -> Vec<String> {
 
 #[test]
 fn several_parts_get_equal_load() {
-    assert_eq!(quantiles_of(4, point), ["k000100", "k000200", "k000300"]);
+    assert_eq!(quantiles_of(4, point), ["k0001", "k0002", "k0003"]);
     assert_eq!(quantiles_of(usize::MAX, point).len(), 24, "16 samples each");
     assert_eq!(quantiles_of(0, point), [""; 0]);
 }
@@ -181,12 +181,39 @@ fn several_parts_get_equal_load() {
 fn hot_keys_and_scans_reduce_the_number_of_parts() {
     assert_eq!(
         quantiles_of(4, |it| point(it.min(150))),
-        ["k000100", "k000150"]
+        ["k0001", "k00015"]
     );
-    assert_eq!(quantiles_of(4, |it| point(it.max(250))), ["k000300"]);
+    assert_eq!(quantiles_of(4, |it| point(it.max(250))), ["k0003"]);
     let scans_below_200 = |number: u64| Span {
         last: point(number.max(199)).last,
         ..point(number)
     };
-    assert_eq!(quantiles_of(4, scans_below_200), ["k000200", "k000300"]);
+    assert_eq!(quantiles_of(4, scans_below_200), ["k0002", "k0003"]);
+}
+
+#[test]
+fn boundaries_show_only_the_start_of_random_keys() {
+    for seed in 0..50 {
+        let mut random = tinykv_env::Prng::new(seed);
+        let engine_key = [engine::raw, engine::keyspace_raw, engine::newest][seed as usize % 3];
+        let keys = Vec::from_iter((0..200).map(|_| format!("login:{:016x}", random.next_u64())));
+        let mut reservoir = Reservoir::new(512, seed);
+        for _ in 0..2_000 {
+            let key = random.pick(&keys).expect("there are keys");
+            reservoir.offer(Span::key(&engine_key(key.as_bytes())));
+        }
+        let samples = reservoir.into_samples();
+        let mut boundaries = quantiles(&Bounds::ALL, &samples, 8);
+        assert!(
+            boundaries.len() == 7 && boundaries.is_sorted(),
+            "seed {seed}"
+        );
+        boundaries.push(choose(&Bounds::ALL, &samples).expect("divided"));
+        for boundary in boundaries {
+            let decoded = tinykv_keys::memcomparable::decode(boundary.as_bytes());
+            assert_eq!(decoded.is_some(), seed % 3 > 0, "seed {seed}: {boundary}");
+            let shown = decoded.unwrap_or_else(|| boundary.as_bytes().to_vec());
+            assert!(shown.len() <= "login:".len() + 8, "seed {seed}: {boundary}");
+        }
+    }
 }
