@@ -111,7 +111,8 @@ impl ClusterView {
         view
     }
 
-    /// Updates the stores, the rules and the replica count from the replicated state.
+    /// Updates the stores, the rules and the replica count from the replicated state. The stores' records
+    /// get their default labels here.
     pub fn sync_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
         self.refuses_merges = state.archive().is_closed;
@@ -119,23 +120,24 @@ impl ClusterView {
         self.evicted.clone_from(state.evicted_stores());
         self.stores.retain(|id, _| state.stores().contains_key(id));
         for record in state.stores().values() {
-            self.sync_store(record, now);
+            self.sync_store(state.with_default_host(record), now);
         }
     }
 
-    fn sync_store(&mut self, record: &StoreRecord, now: Duration) {
+    fn sync_store(&mut self, record: StoreRecord, now: Duration) {
         match self.stores.get_mut(&record.id) {
             Some(known) => {
                 let start = |of: &StoreRecord| (of.peer_address.clone(), of.start_number);
-                if start(&known.record) != start(record) || record.life == StoreLifecycle::Tombstone
+                if start(&known.record) != start(&record)
+                    || record.life == StoreLifecycle::Tombstone
                 {
                     self.reachability.forget(record.id);
                 }
-                known.record = record.clone();
+                known.record = record;
             }
             None => {
                 self.stores
-                    .insert(record.id, StoreView::from_record(record.clone(), now));
+                    .insert(record.id, StoreView::from_record(record, now));
             }
         }
     }

@@ -105,9 +105,10 @@ impl Service {
             .await?;
         let state = self.group().state().read();
         let known = state.stores().get(&store);
+        let known = known.map(|it| state.with_default_host(it));
         Ok(placement::LabelStoreResponse {
             header: Some(header),
-            labels: known.map(labels_to_proto).unwrap_or_default(),
+            labels: known.as_ref().map(labels_to_proto).unwrap_or_default(),
         })
     }
 

@@ -73,7 +73,7 @@ impl State {
         if self.settings.isolation_level == Some(level) {
             return Ok(());
         }
-        let domains = count_domains(self.serving_stores(), settings, level);
+        let domains = count_domains(self.labelled_stores().iter(), settings, level);
         let wanted = self.replicas_wanted() as usize;
         if domains < wanted {
             return Err(Refusal::BadSettings {

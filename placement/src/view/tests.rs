@@ -42,7 +42,7 @@ fn view() -> ClusterView {
         ..ClusterView::default()
     };
     for id in 1..=3 {
-        view.sync_store(&StoreRecord::serving(id), view.since);
+        view.sync_store(StoreRecord::serving(id), view.since);
     }
     view.sync_region(&region(), &[], SECOND);
     view
@@ -83,7 +83,7 @@ fn the_store_state_depends_on_the_time_since_the_last_heartbeat() {
             life,
             ..StoreRecord::serving(1)
         };
-        view.sync_store(&record, 800 * SECOND);
+        view.sync_store(record, 800 * SECOND);
         assert_eq!(state(&view, 800 * SECOND), expected);
     }
 }

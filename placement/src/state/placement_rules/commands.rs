@@ -30,18 +30,16 @@ impl State {
 
     /// Returns the reason why the serving stores cannot meet a resolved rule, as a clause.
     pub fn rule_obstacle(&self, rule: &PlacementRule) -> Option<String> {
-        self.replica_obstacle(rule, self.serving_stores())
-            .or_else(|| {
-                let mut allowed = self
-                    .serving_stores()
-                    .filter(|it| rule.required.matches(&it.labels));
-                (!allowed.any(|it| rule.leaders.matches(&it.labels))).then(|| {
-                    format!(
-                        "none of its stores has the labels {} of its leaders",
-                        rule.leaders
-                    )
-                })
+        let stores = self.labelled_stores();
+        self.replica_obstacle(rule, stores.iter()).or_else(|| {
+            let mut allowed = stores.iter().filter(|it| rule.required.matches(&it.labels));
+            (!allowed.any(|it| rule.leaders.matches(&it.labels))).then(|| {
+                format!(
+                    "none of its stores has the labels {} of its leaders",
+                    rule.leaders
+                )
             })
+        })
     }
 
     /// Checks that every member can decode the commands of rules.
@@ -101,9 +99,10 @@ impl State {
 
     /// Checks that every rule has enough stores without this one, unless it lacks them already.
     pub(in crate::state) fn check_rules_without(&self, store: StoreId) -> Result<(), Refusal> {
+        let stores = self.labelled_stores();
         for rule in self.placement_rules.resolved() {
-            let others = self.serving_stores().filter(|it| it.id != store);
-            if self.replica_obstacle(rule, self.serving_stores()).is_none()
+            let others = stores.iter().filter(|it| it.id != store);
+            if self.replica_obstacle(rule, stores.iter()).is_none()
                 && let Some(why) = self.replica_obstacle(rule, others)
             {
                 refuse(format!(

@@ -123,3 +123,48 @@ fn location_labels_and_the_isolation_level_are_validated() {
         Reply::Done
     );
 }
+
+#[test]
+fn the_default_host_is_not_stored_and_yields_to_a_label() {
+    let mut state = bootstrapped();
+    let register = |state: &mut State, address: &str, start_number| {
+        let store = StoreRecord {
+            address: address.into(),
+            start_number,
+            ..store(1_000)
+        };
+        assert_eq!(apply(state, Command::PutStore(store)), Reply::Done);
+    };
+    let host = |state: &State| {
+        let view = crate::view::ClusterView::new(state, std::time::Duration::ZERO);
+        view.stores[&StoreId(1_000)]
+            .record
+            .labels
+            .get("host")
+            .cloned()
+    };
+    assert_eq!(host(&state), None, "loopback");
+    register(&mut state, "kv-1:20160", 2);
+    assert_eq!(host(&state).as_deref(), Some("kv-1"));
+    assert_eq!(
+        state.stores()[&StoreId(1_000)].labels,
+        labels([("zone", "a")])
+    );
+    apply(&mut state, set(1_000, [("host", "h")]));
+    register(&mut state, "kv-2:20160", 3);
+    assert_eq!(host(&state).as_deref(), Some("h"));
+    apply(&mut state, set(1_000, [("host", "")]));
+    assert_eq!(host(&state).as_deref(), Some("kv-2"));
+
+    // Members of an older release may apply the same commands.
+    apply(&mut state, change("location_labels", "host"));
+    state.cluster_version = 9;
+    refused(&mut state, change("isolation_level", "host"));
+    state.cluster_version = 10;
+    apply(&mut state, change("isolation_level", "host"));
+    assert!(state.settings().isolation_level.is_some());
+
+    apply(&mut state, change("isolation_level", "none"));
+    apply(&mut state, change("location_labels", "zone"));
+    assert_eq!(host(&state), None, "there is no such level");
+}

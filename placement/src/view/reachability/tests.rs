@@ -37,7 +37,7 @@ fn report() -> RegionReport {
 fn world() -> ClusterView {
     let mut view = ClusterView::default();
     for id in 1..=3 {
-        view.sync_store(&StoreRecord::serving(id), Duration::ZERO);
+        view.sync_store(StoreRecord::serving(id), Duration::ZERO);
     }
     view.sync_region(&region(), &[], SECOND);
     view
@@ -91,7 +91,7 @@ fn a_store_is_unreachable_if_most_stores_cannot_reach_it() {
     assert_eq!(out_of_reach(&view, 102), [0; 0], "it is reached again");
     tell(&mut view, 2, 103);
     view.sync_store(
-        &StoreRecord {
+        StoreRecord {
             start_number: 77,
             ..StoreRecord::serving(3)
         },

@@ -14,7 +14,8 @@ use crate::store_ref::StoreRef;
 #[command(after_help = "\
 The setting location_labels lists the levels, usually zone,rack,host. Placement puts the replicas of a \
 region as far apart as the labels allow; the setting isolation_level names the level that two replicas \
-must never share. Labels given to a store at its start (--labels) replace those of the same name.")]
+must never share. Labels given to a store at its start (--labels) replace those of the same name. \
+The label host defaults to the host of the store's advertised address, unless that is loopback.")]
 pub(crate) struct Label {
     /// Store id or address
     #[arg(value_name = "STORE", value_parser = StoreRef::parse_nonzero)]
