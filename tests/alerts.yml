@@ -109,3 +109,19 @@ tests:
       - expr: *regions
         eval_time: 14h
         exp_samples: [{ labels: '{alertname="TinykvRegionsUnavailable"}', value: 1 }]
+  # One store runs alone. Two more join on a second host, and later one on a third.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1x8 }
+      - { series: tinykv_placement_replicas_without_store, values: 2x2 0x5 }
+      - { series: tinykv_placement_regions_on_one_host, values: 0x2 6x2 0x2 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 0h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{ labels: '{alertname="TinykvTooFewStores"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 3h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5h
+        exp_samples: [{ labels: '{alertname="TinykvHostHasMajority"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 6h, exp_samples: [] }

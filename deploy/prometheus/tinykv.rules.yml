@@ -36,6 +36,22 @@ groups:
         annotations:
           summary: "{{ $value }} regions serve their keys, but are degraded; see tinykv-ctl status"
           runbook: docs/troubleshooting.md#regions-are-degraded
+      - alert: TinykvTooFewStores
+        expr: max(tinykv_placement_replicas_without_store) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "there are fewer stores than replica_count: start more, or lower it if the cluster is small on purpose"
+          runbook: docs/troubleshooting.md#one-host-must-not-fail
+      - alert: TinykvHostHasMajority
+        expr: max(tinykv_placement_regions_on_one_host) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} regions stop if one host fails: see tinykv-ctl status"
+          runbook: docs/troubleshooting.md#one-host-must-not-fail
       - alert: TinykvStoreDown
         expr: max(tinykv_placement_stores_down) > 0
         labels:

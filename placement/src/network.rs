@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
+use crate::state::HOST_LEVEL;
 use crate::view::StoreState;
 
 /// The zones of a cluster, and the links between its stores.
@@ -12,7 +13,7 @@ use crate::view::StoreState;
 pub struct Network {
     /// The stores that have not left, by id.
     pub stores: Vec<StoreLinks>,
-    /// One sentence for each zone whose loss would stop regions.
+    /// One sentence for each zone whose loss would stop regions. Such a host is a problem instead.
     pub zone_warnings: Vec<String>,
     /// One sentence for each store that needs a relay.
     pub link_warnings: Vec<String>,
@@ -44,7 +45,11 @@ impl Network {
             .stores
             .iter()
             .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone);
-        let risky = overview.zones.iter().filter(|it| it.majorities > 0).map(|zone| {
+        let zones = overview
+            .zones
+            .iter()
+            .filter(|it| host_named(&it.name).is_none());
+        let risky = zones.filter(|it| it.majorities > 0).map(|zone| {
             format!(
                 "{} has the majority of {} of {} regions, which stop if it is lost: spread the stores over three locations",
                 zone.name, zone.majorities, overview.regions_total
@@ -74,6 +79,11 @@ impl Network {
             refusals: refused.collect(),
         }
     }
+}
+
+/// Returns the host of a label such as `host=a`, or `None` for a label of another level.
+pub fn host_named(location: &str) -> Option<&str> {
+    location.strip_prefix(HOST_LEVEL)?.strip_prefix('=')
 }
 
 pub(crate) fn id_of(status: &StoreStatus) -> u64 {

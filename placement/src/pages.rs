@@ -27,7 +27,9 @@ use crate::collection::physical_ms;
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
 use crate::schedule::ClusterModel;
-use crate::service::{Service, count_regions, count_stores, lag_bytes, refused_stores, zones};
+use crate::service::{
+    Service, count_regions, count_stores, hosts_with_majorities, lag_bytes, refused_stores, zones,
+};
 use crate::state::{Settings, State, StoreRecord};
 use crate::view::StoreState;
 
@@ -171,6 +173,7 @@ impl Collector for Metrics {
             gauge(name, help, value as u64)?;
         }
         encode_regions(&mut gauge, view, settings, now)?;
+        encode_redundancy(&mut gauge, view, settings)?;
         let wall_ms = group.wall_clock().as_millis() as u64;
         encode_backups(&mut gauge, &state, (time_ms, wall_ms))?;
         let delays = leadership
@@ -204,6 +207,24 @@ fn encode_regions(
         "tinykv_placement_regions_unavailable",
         "Regions that lack a majority, a leader or space for writes.",
         health.unavailable,
+    )
+}
+
+fn encode_redundancy(
+    gauge: &mut impl FnMut(&str, &str, u64) -> std::fmt::Result,
+    view: &ClusterModel,
+    settings: &Settings,
+) -> std::fmt::Result {
+    gauge(
+        "tinykv_placement_replicas_without_store",
+        "Replicas that each region lacks, because there are fewer stores than replica_count.",
+        u64::from(settings.replica_count.saturating_sub(view.replicas_wanted)),
+    )?;
+    let hosts = hosts_with_majorities(view, settings);
+    gauge(
+        "tinykv_placement_regions_on_one_host",
+        "Replicated regions that have their majority on one of several hosts.",
+        hosts.iter().map(|it| it.majorities).sum(),
     )
 }
 

@@ -1,6 +1,7 @@
 //! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
 mod kind;
+mod redundancy;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use crate::rules::RuleSummary;
 use crate::view::StoreState;
 
 pub use kind::ProblemKind;
+pub use redundancy::redundancy_problems;
 pub use verdict::Verdict;
 
 /// The state and the remedy of a store whose engine cannot free space by itself.
@@ -78,12 +80,24 @@ impl Problem {
         problem
     }
 
-    /// Returns whether the problem concerns only stored data, and so can outlast a complete start.
+    /// Returns whether the problem concerns only stored data or the places of its replicas, and so can
+    /// outlast a complete start.
     pub fn is_about_data(&self) -> bool {
-        use ProblemKind::{Archive, Backup, Damage, Different, Drain, Irreparable, Rule, Task};
+        use ProblemKind::{
+            Archive, Backup, Copies, Damage, Different, Drain, Host, Irreparable, Rule, Task,
+        };
         matches!(
             self.kind,
-            Damage | Irreparable | Different | Task | Backup | Archive | Rule | Drain
+            Damage
+                | Irreparable
+                | Different
+                | Task
+                | Backup
+                | Archive
+                | Rule
+                | Drain
+                | Copies
+                | Host
         )
     }
 
@@ -162,6 +176,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     }
     problems.extend(data_problems(overview));
     problems.extend(operator_problem(overview));
+    problems.extend(redundancy_problems(overview));
     for rule in RuleSummary::all(overview)
         .iter()
         .filter(|it| !it.is_possible)
@@ -190,7 +205,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         && !backups.error.is_empty()
     {
         let text = format!("the last backup failed: {}", backups.error);
-        let arguments = format!("backup create {} --wait", schedule.url);
+        let arguments = format!("backup create {}", schedule.url);
         problems.push(Problem::new(ProblemKind::Backup, text, &arguments));
     }
     problems

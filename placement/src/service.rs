@@ -64,7 +64,7 @@ use client_kind::ClientKinds;
 pub(crate) use explain::refused_stores;
 pub(crate) use map::MapQuery;
 pub(crate) use overview::{count_regions, count_stores};
-pub(crate) use zones::{lag_bytes, zones};
+pub(crate) use zones::{hosts_with_majorities, lag_bytes, zones};
 
 /// A stream of responses.
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

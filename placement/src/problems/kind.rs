@@ -37,6 +37,10 @@ pub enum ProblemKind {
     Damage,
     /// Regions lack a leader or replicas.
     Replicas,
+    /// There are fewer stores than `replica_count`.
+    Copies,
+    /// One of several hosts has the majority of a region.
+    Host,
     /// Regions have no majority.
     Majority,
     /// Regions have no good replica.
@@ -66,6 +70,7 @@ impl ProblemKind {
                 "a-process-is-down-or-not-ready"
             }
             Self::Silent | Self::Replicas | Self::Drain | Self::Rule => "regions-are-degraded",
+            Self::Copies | Self::Host => "one-host-must-not-fail",
             Self::Unheard | Self::Unreachable => "a-peer-is-unreachable",
             Self::Full => "a-disk-is-full",
             Self::Stalled => "a-disk-hangs-or-crawls",

@@ -11,7 +11,8 @@ use tonic::{Request, Response, Status};
 use super::audit::audited;
 use super::explain::refused_stores;
 use super::operators::list_running;
-use super::{Service, lag_bytes, respond, to_millis, zones};
+use super::zones::zones_and_hosts;
+use super::{Service, lag_bytes, respond, to_millis};
 use crate::convert::{
     down_to_proto, feed_stats_to_proto, integrity_to_proto, network_to_proto, pending_to_proto,
     region_to_proto, space_to_proto, store_to_proto,
@@ -94,7 +95,7 @@ impl placement::placement_server::Placement for Service {
                 .into_iter()
                 .map(|(holder, delay_ms)| placement::CollectionDelay { holder, delay_ms })
                 .collect(),
-            zones: zones(view, state.settings()),
+            zones: zones_and_hosts(view, state.settings()),
             rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),
             operators: list_running(view, now),

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Starts one placement member and the first `stores` stores, and waits until all are up and
-    /// the cluster is healthy.
+    /// the cluster is healthy, apart from having fewer stores than `replica_count`.
     ///
     /// # Panics
     /// A process cannot be started, or the cluster does not become healthy in time.
@@ -24,7 +24,15 @@ impl Cluster {
         self.poll_until(&["store", "list"], |list| {
             list.matches(r#""state": "up""#).count() == stores
         });
-        self.poll_until(&["status"], |_| true);
+        self.wait_for_start();
+    }
+
+    /// Waits until the cluster is healthy, apart from having fewer stores than `replica_count`.
+    ///
+    /// # Panics
+    /// That takes more than a minute.
+    pub fn wait_for_start(&self) {
+        self.poll_output(&["status"], shows_started_cluster);
     }
 
     /// Runs the command-line tool against this cluster, with JSON output. It uses the files `credentials`
@@ -93,11 +101,16 @@ impl Cluster {
     /// # Panics
     /// The condition is not met within a minute.
     pub fn poll_until(&self, question: &[&str], wanted: impl Fn(&str) -> bool) {
+        self.poll_output(question, |output| {
+            output.status.success() && wanted(&String::from_utf8_lossy(&output.stdout))
+        });
+    }
+
+    fn poll_output(&self, question: &[&str], wanted: impl Fn(&Output) -> bool) {
         let begun = Instant::now();
         loop {
             let output = self.ctl(question);
-            let answer = String::from_utf8_lossy(&output.stdout).into_owned();
-            if output.status.success() && wanted(&answer) {
+            if wanted(&output) {
                 return;
             }
             let logs = || self.logs();
@@ -109,4 +122,16 @@ impl Cluster {
             crate::pause_between_polls();
         }
     }
+}
+
+/// Returns whether the JSON of `status` has no problem, apart from fewer stores than `replica_count`.
+pub fn shows_started_cluster(status: &Output) -> bool {
+    let json: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap_or_default();
+    let is_about_count = |command: &serde_json::Value| {
+        command
+            .as_str()
+            .is_some_and(|it| it.starts_with("tinykv-ctl config set replica_count "))
+    };
+    let commands = json["commands"].as_array();
+    commands.is_some_and(|all| all.iter().all(is_about_count))
 }

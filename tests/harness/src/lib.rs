@@ -49,6 +49,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use tinykv_client::Credentials;
 
+pub use console::shows_started_cluster;
 pub use fake_clock::FakeClock;
 pub use group::ControlGroup;
 pub use pause::pause_between_polls;

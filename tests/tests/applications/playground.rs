@@ -3,13 +3,14 @@
 use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tinykv_client::testing::{Playground, PlaygroundError, PlaygroundOptions};
+use tinykv_cluster::free_ports;
 
 use super::{Outcome, PATIENCE};
 
@@ -130,5 +131,46 @@ fn other_languages_get_one_line_of_json_for_the_cluster_and_for_each_command() -
         );
     }
     assert!(playground.wait()?.success());
+    Ok(())
+}
+
+/// Returns a `--port-offset` for a playground of three stores.
+fn offset_for_three_stores() -> u16 {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let blocks = std::iter::repeat_with(|| free_ports(3).expect("ports"));
+    let adjacent = blocks.filter(|it| it[2] == it[0] + 2);
+    let others = [2_379, 6_380, 6_381, 6_382, 7_340, 7_341, 7_342];
+    adjacent
+        .map(|it| it[0] - 20_160)
+        .find(|offset| others.iter().all(|it| is_free(it + offset)))
+        .expect("the iterator is endless")
+}
+
+#[test]
+fn a_small_playground_is_healthy_and_gets_more_replicas_with_more_stores() -> Outcome {
+    let (directory, offset) = (tempfile::tempdir()?, offset_for_three_stores());
+    for (stores, replicas) in [(1, 1), (2, 1), (3, 3)] {
+        let mut playground = Command::new(crate::binary())
+            .args("-o json playground --stdin-commands --data-dir".split(' '))
+            .arg(directory.path())
+            .args([
+                format!("--stores={stores}"),
+                format!("--port-offset={offset}"),
+            ])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut lines = BufReader::new(playground.stdout.take().expect("a pipe")).lines();
+        let cluster: Value = serde_json::from_str(&lines.next().ok_or("no line")??)?;
+        let address = cluster["placements"][0]["address"].as_str();
+        let status = Command::new(crate::binary())
+            .args(["-u", address.ok_or("no address")?, "-o", "json", "status"])
+            .output()?;
+        // This closes its input, which stops it.
+        assert!(playground.wait()?.success());
+        assert!(status.status.success(), "{status:?}");
+        let status: Value = serde_json::from_slice(&status.stdout)?;
+        assert_eq!(status["replica_count"], replicas);
+    }
     Ok(())
 }

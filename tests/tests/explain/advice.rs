@@ -82,6 +82,8 @@ async fn the_advice_for_dead_stores_can_be_followed() {
 async fn the_advice_for_a_dead_member_can_be_followed() {
     let mut cluster = planned(3, 1);
     cluster.start_all().expect("started");
+    // The advice for a single store declares it as intended.
+    follow_advice(&cluster, &["only 1 of each region's 3 replicas"]).await;
     follow_advice(&cluster, &[]).await;
     cluster.kill(Node::Placement(2)).expect("killed");
     follow_advice(&cluster, &["does not answer"]).await;

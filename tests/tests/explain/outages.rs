@@ -100,6 +100,7 @@ async fn all_reports_agree_in_each_outage_of_stores() {
 async fn an_outage_of_placement_is_not_blamed_on_the_regions() {
     let mut cluster = planned(3, 1);
     cluster.start_all().expect("started");
+    cluster.poll_until(&["config", "set", "replica_count", "1"], |_| true);
     until_printed(&cluster, "status", SERVED, &["is healthy"]).await;
     let unlocated = "tinykv-ctl: keys cannot be located";
     for (member, start, parts) in [

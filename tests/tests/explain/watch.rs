@@ -66,6 +66,7 @@ async fn succeeds(child: &mut Child) {
 fn started() -> Cluster {
     let mut cluster = planned(1, 1);
     cluster.start_stores(1);
+    cluster.json("config set replica_count 1");
     cluster
 }
 

@@ -1,5 +1,8 @@
 //! The causes that `status` and `doctor` name.
 
+use tinykv_cluster::ProcessConfig;
+use tinykv_cluster::health::wait_until_replicated;
+
 use super::*;
 
 /// Repeats a command until its output contains `sentence`, and returns that output.
@@ -71,5 +74,61 @@ fn doctor_names_a_zone_with_a_majority_and_a_refused_store() {
         cluster.ctl_ok(&["config", "set", "location_labels", "zone"]);
         cluster.start_all().expect("started");
         until_printed(cluster, "doctor", " s ago: ");
+    });
+}
+
+/// Plans a member and four stores without labels. The first two stores share a host.
+fn four_stores_on_three_hosts(network: &mut Network) -> Cluster {
+    let mut hosts = network.cluster(binary(), Host::Own, 1, 3).expect("a plan");
+    let mut process = |node, port: u16| ProcessConfig {
+        address: format!("{}:{port}", Host::Own(node).name()),
+        resp: None,
+        site: hosts.site(node).clone(),
+    };
+    let members = vec![process(Node::Placement(0), 2379)];
+    let stores = [(0, 20160), (0, 20161), (1, 20160), (2, 20160)];
+    let stores = stores.map(|(host, port)| process(Node::Store(host), port));
+    Cluster::at(binary(), &std::env::temp_dir(), members, stores.into()).expect("a plan")
+}
+
+#[test]
+fn a_cluster_without_labels_is_healthy_once_any_host_may_fail() {
+    network::within("hosts", |network| {
+        let mut cluster = four_stores_on_three_hosts(network);
+        let assert_reported = |cluster: &Cluster, problem: &str, gauge: &str| {
+            for command in ["status", "doctor"] {
+                until_printed(cluster, command, problem);
+                assert_eq!(cluster.ctl(&[command]).status.code(), Some(1));
+            }
+            let page = within_limit(http::get(cluster.address(Node::Placement(0)), "/metrics"));
+            assert!(page.lines().any(|it| it == gauge), "{page}");
+        };
+        cluster.start_stores(1);
+        assert_reported(
+            &cluster,
+            "only 1 of each region's 3 replicas",
+            "tinykv_placement_replicas_without_store 2",
+        );
+        for store in [1, 2] {
+            cluster.start(Node::Store(store)).expect("started");
+        }
+        within_limit(wait_until_replicated(&cluster.placements(), 3, PATIENCE));
+        assert_reported(
+            &cluster,
+            "host store-1.test has the majority of 6 of 6 regions",
+            "tinykv_placement_regions_on_one_host 6",
+        );
+
+        cluster.start_stores(4);
+        cluster.poll_until(&["operator", "list"], |it| it.trim() == "[]");
+        for store in [0, 1] {
+            cluster.kill(Node::Store(store)).expect("killed");
+        }
+        until_printed(
+            &cluster,
+            "status",
+            "all keys are served, but 6 of 6 regions",
+        );
+        cluster.ctl_ok(&["put", "key", "1"]);
     });
 }

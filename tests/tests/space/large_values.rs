@@ -89,6 +89,7 @@ fn deleting_a_damaged_value_ends_the_damage() {
 fn end_damage_with(command: &str) {
     const MARK: &[u8] = b"MARK-OF-THE-VALUE";
     let mut cluster = within_limit(scenario::start(planned(1)));
+    cluster.json("config set replica_count 1");
     let (_, noise) = pairs_of(VALUE_BYTES, "", 1).remove(0);
     let value = [&noise[..100], MARK, &noise[100..]].concat();
     with_client(&cluster, async |it| it.put("k/000500x", value).await);

@@ -13,11 +13,12 @@ mod directory;
 mod layout;
 mod ports;
 mod process;
+mod replicas;
 mod temporary;
 
 use std::convert::Infallible;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
@@ -51,7 +52,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Flags of `playground`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PlaygroundArgs {
-    /// Number of stores
+    /// Number of stores; with fewer than 3, regions have one replica
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub(crate) stores: u16,
     /// Number of placement members: 1 or 3
@@ -173,7 +174,7 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
         let closed = OptionFuture::from(commands.as_ref().map(Commands::closed));
         let certificates = certificates.as_ref();
         tokio::select! {
-            failed = supervise(report, &args, &planned, certificates, &mut processes, commands) => {
+            failed = supervise(report, directory.path(), &planned, certificates, &mut processes, commands) => {
                 failed.map(|never| match never {})
             }
             () = signals.next() => Ok(()),
@@ -194,7 +195,7 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
 /// Starts the processes, announces the cluster, and then reports exits and executes commands.
 async fn supervise(
     report: ReportFormat,
-    args: &PlaygroundArgs,
+    dir: &Path,
     planned: &[ProcessConfig],
     certificates: Option<&Certificates>,
     processes: &mut Vec<Process>,
@@ -225,8 +226,9 @@ async fn supervise(
         .map(|it| it.process.clone())
         .unwrap_or_default();
     let link = Link::new_with(&members, STATUS_TIMEOUT, credentials.clone());
+    let stores = planned.len() - members.len();
     tokio::select! {
-        ready = wait_until_ready(&link, usize::from(args.stores)) => ready?,
+        ready = prepare(report, &link, stores, dir) => ready?,
         ended = first_exit(processes) => return Err(ended),
     }
     match report {
@@ -273,7 +275,31 @@ fn check_addresses(planned: &[ProcessConfig]) -> Result<(), String> {
     Ok(())
 }
 
-async fn wait_until_ready(link: &Link, stores: usize) -> Result<(), Failure> {
+/// Waits for the stores, and then for the number of replicas that suits them.
+async fn prepare(
+    report: ReportFormat,
+    link: &Link,
+    stores: usize,
+    dir: &Path,
+) -> Result<(), Failure> {
+    let overview = wait_until_ready(link, stores).await?;
+    match replicas::maybe_fit(link, &overview, dir).await {
+        Ok(None) => {}
+        Ok(Some(count)) => {
+            report.print(&format!(
+                "replica_count is now {count}, to suit the number of stores"
+            ));
+            wait_until_ready(link, stores).await?;
+        }
+        // The cluster serves with its former count, and its user needs it running to remove the cause.
+        Err(failure) => report.print(&format!(
+            "replica_count does not suit the number of stores: {failure}"
+        )),
+    }
+    Ok(())
+}
+
+async fn wait_until_ready(link: &Link, stores: usize) -> Result<Overview, Failure> {
     let deadline = Instant::now() + READY_TIMEOUT;
     let mut watch = interval(POLL_INTERVAL);
     let mut last = String::from("no placement member answered");
@@ -285,7 +311,7 @@ async fn wait_until_ready(link: &Link, stores: usize) -> Result<(), Failure> {
             )));
         }
         match timeout_at(deadline, overview_with_probes(link)).await {
-            Ok(Ok(overview)) if is_ready(&overview, stores) => return Ok(()),
+            Ok(Ok(overview)) if is_ready(&overview, stores) => return Ok(overview),
             Ok(Ok(overview)) => last = overview.one_line(),
             Ok(Err(failure)) => last = failure.to_string(),
             Err(_) => {}

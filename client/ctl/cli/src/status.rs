@@ -34,9 +34,9 @@ pub(crate) use backups::{Backups, describe_parts};
 pub(crate) struct Overview {
     /// Whether the keys are served.
     pub(crate) availability: Verdict,
-    /// Whether every store is up and every region has a leader and all its replicas.
+    /// Whether the cluster has no problems.
     pub(crate) healthy: bool,
-    /// Whether the cluster is healthy apart from the state of its data and backups.
+    /// Whether the cluster is healthy apart from its data, the places of its replicas, and its backups.
     #[serde(skip)]
     pub(crate) is_started: bool,
     /// The current problems, one sentence each.

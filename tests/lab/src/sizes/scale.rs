@@ -50,7 +50,7 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
     // A store merges small tables after two minutes, so neither runs while the other is prepared.
     for cluster in &mut clusters {
         cluster.start(Node::Store(0))?;
-        cluster.poll_until(&["status"], |_| true);
+        cluster.wait_for_start();
     }
     for (at, cluster) in clusters.iter().enumerate().cycle().take(2 * ROUNDS) {
         let keys = REGIONS[0] * REGION_KEYS;

@@ -2,7 +2,7 @@ use std::assert_matches;
 
 use tinykv_placement::problems::Probe;
 use tinykv_proto::placement::{
-    OperatorStatus, OverviewResponse, RegionStatus, Settings, StoreStatus,
+    OperatorStatus, OverviewResponse, RegionStatus, Settings, StoreStatus, Zone,
 };
 use tinykv_proto::{metapb, pdpb};
 
@@ -356,4 +356,36 @@ fn a_move_is_not_a_problem() {
     let mut answer = answer(vec![store(1, "up", Some(10))], 6, 5);
     answer.health.get_or_insert_default().moving = 1;
     assert!(Overview::of(&answer).healthy);
+}
+
+#[test]
+fn too_few_stores_and_a_host_with_a_majority_are_problems_of_a_started_cluster() {
+    let with_counts = |stores: u32, replica_count| {
+        let running = (1..=stores.into()).map(|id| store(id, "up", Some(10)));
+        let mut answer = answer(running.collect(), 6, 6);
+        answer.settings = Some(Settings {
+            replica_count,
+            replicas_wanted: stores.min(replica_count),
+            ..Settings::default()
+        });
+        answer
+    };
+    for (stores, count, possible) in [(1, 3, 1), (2, 3, 1), (4, 5, 3)] {
+        let overview = Overview::of(&with_counts(stores, count));
+        assert!(!overview.healthy && overview.is_started);
+        let remedy = format!("sets replica_count to {possible}");
+        assert_matches!(&overview.problems[..], [one] if one.ends_with(&remedy));
+        assert!(Overview::of(&with_counts(stores, possible)).healthy);
+    }
+
+    let mut answer = with_counts(3, 3);
+    answer.zones = Vec::from(["zone=a", "host=kv-1"].map(|name| Zone {
+        name: name.to_owned(),
+        stores: vec![1, 2],
+        majorities: 4,
+    }));
+    let overview = Overview::of(&answer);
+    assert!(!overview.healthy && overview.is_started);
+    assert_matches!(&overview.problems[..], [one] if one.starts_with("host kv-1 has the majority of 4 of 6"));
+    assert_matches!(&overview.notes[..], [one] if one.starts_with("zone=a has the majority"));
 }

@@ -9,10 +9,11 @@ use serde::Serialize;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
-use tinykv_placement::problems::LACKS_ROOM;
+use tinykv_placement::network::host_named;
+use tinykv_placement::problems::{LACKS_ROOM, redundancy_problems};
 use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
-use tinykv_proto::placement::{OverviewRequest, StoreStatus};
+use tinykv_proto::placement::{OverviewRequest, OverviewResponse, StoreStatus};
 use tokio::time::Instant;
 
 use crate::processes::{self, Process};
@@ -81,6 +82,7 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     findings.extend(processes.iter().filter_map(permission_finding));
     findings.extend(cluster_findings(&overview));
     findings.extend(room_findings(&answer.stores));
+    findings.extend(host_findings(&answer, &overview));
     findings.extend(network::findings(&overview));
     let open = protection::warnings(&overview, &global.credentials).await;
     findings.extend(warning_findings(
@@ -240,6 +242,24 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         "see the stores that `status` names",
     ));
     findings
+}
+
+fn host_findings(answer: &OverviewResponse, overview: &Overview) -> Vec<Finding> {
+    let problems = redundancy_problems(answer).into_iter();
+    let present = overview
+        .stores
+        .iter()
+        .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone);
+    let labels = present.flat_map(|it| &it.labels);
+    let hosts = BTreeSet::from_iter(labels.filter_map(|it| host_named(it)));
+    let well = if overview.replica_count == 1 {
+        "replica_count is 1, so every store is needed"
+    } else if hosts.len() < 2 {
+        "there are enough stores; they count as one host, which must not fail"
+    } else {
+        "there are enough stores, and no replicated region has its majority on one host"
+    };
+    warning_findings("hosts", problems.map(|it| it.text).collect(), well)
 }
 
 fn room_findings(stores: &[StoreStatus]) -> Vec<Finding> {

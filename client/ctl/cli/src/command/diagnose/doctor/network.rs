@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tinykv_console::output::{format_count, format_size};
+use tinykv_placement::network::host_named;
 use tinykv_placement::view::StoreState;
 
 use super::{Finding, new_finding, warning_findings};
@@ -20,9 +21,10 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
         .stores
         .iter()
         .filter_map(|it| it.zone.as_deref())
+        .filter(|it| host_named(it).is_none())
         .collect();
     let spread = if zones.is_empty() {
-        "the stores' labels name no separate locations".to_owned()
+        "the stores' labels name no separate zones or racks".to_owned()
     } else {
         format!(
             "no replicated region has its majority in {}",
