@@ -154,8 +154,9 @@ fn a_large_raw_transaction_commits_on_slow_links() {
 fn timelines(cluster: &Cluster) -> String {
     let regions = cluster.json("region list");
     let timeline = |region: &serde_json::Value| {
-        let line = format!("timeline region {}", region["id"]);
-        format!("{line}: {}\n", cluster.json(&line))
+        let id = region["id"].to_string();
+        let events = cluster.ctl(&["timeline", "region", &id]).stdout;
+        format!("region {id}: {}\n", String::from_utf8_lossy(&events))
     };
     regions
         .as_array()

@@ -40,15 +40,22 @@ impl TimelineCommand {
             )
         };
         let mut events = Vec::new();
+        let mut left_out = Vec::new();
         for answer in join_all(all.iter().filter(|it| it.store.is_some()).map(ask)).await {
             match answer {
                 Err(Failure::Unreachable(sentence)) => {
-                    output::print_note(&format!("{sentence}, and is left out"))
+                    left_out.push(format!("{sentence}, and is left out"));
                 }
                 answer => events.extend(answer?.events),
             }
         }
+        let completeness = if left_out.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::Unreachable(left_out.join("\n")))
+        };
         if events.is_empty() {
+            completeness?;
             return Err(Failure::Refused(format!(
                 "no store has events of region {id}; see `region list`"
             )));
@@ -72,6 +79,6 @@ impl TimelineCommand {
                 vec![ago, it.store_id.to_string(), it.kind.clone(), text]
             },
         );
-        Ok(())
+        completeness
     }
 }
