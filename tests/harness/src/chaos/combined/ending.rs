@@ -94,7 +94,8 @@ impl Run<'_> {
             environment: vec![self.sites.key_variable()],
             ..primary
         };
-        ctl.run(&format!("restore {url} {id}")).await?;
+        ctl.run(&format!("restore {url} {id} --without-users"))
+            .await?;
         Keys::export(&ctl).await
     }
 
@@ -107,7 +108,8 @@ impl Run<'_> {
             let line = format!("config set {setting} {}", KEEP_TIME.as_millis());
             primary.run(&line).await?;
         }
-        primary.run(&format!("del --yes --prefix {PREFIX}")).await?;
+        let line = format!("del --raw --yes --prefix {PREFIX}");
+        primary.run(&line).await?;
         let deleted = Box::pin(delete_mvcc_keys(&primary)).await;
         deleted.map_err(|error| format!("deleting the MVCC keys: {error}"))?;
 

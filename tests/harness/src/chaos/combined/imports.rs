@@ -71,7 +71,7 @@ impl Import {
 
     async fn delete(&mut self, connection: &Connection) -> Result<(), String> {
         self.records.clear();
-        let line = format!("del --yes --prefix {}", self.prefix);
+        let line = format!("del --raw --yes --prefix {}", self.prefix);
         repeat(|| async { connection.ctl().run(&line).await.map(drop) }).await
     }
 
