@@ -7,6 +7,7 @@
 
 mod export;
 mod lookup;
+mod narrow;
 
 use std::sync::Arc;
 

@@ -25,6 +25,7 @@ mod large_values;
 mod limits;
 mod middle;
 mod model;
+mod narrow;
 mod page_cache;
 mod reclaim;
 mod repair;
