@@ -15,7 +15,7 @@ mod export;
 pub(crate) mod grpc;
 mod ingest;
 mod locks;
-mod moment;
+pub(crate) mod moment;
 mod open_files;
 mod others;
 mod overwrite;

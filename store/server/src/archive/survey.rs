@@ -11,11 +11,8 @@ use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
 use tinykv_replica::{MergePhase, ReadState, RegionState, ReplicaProgress};
 
 use super::{ArchiveService, busy};
-use crate::context::pause::Pause;
+use crate::context::pause::{PAUSE_LIMIT_MAX, Pause};
 use crate::serve::ServeError;
-
-/// The longest pause that a coordinator may request.
-const PAUSE_LIMIT_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum wait for the leaders to apply their commit indexes.
 const APPLY_TIME_MAX: Duration = Duration::from_millis(200);

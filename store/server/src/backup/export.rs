@@ -107,7 +107,9 @@ impl BackupService {
                 };
                 let (finished, worked);
                 ((pairs, writer, finished), worked) = self.on_pool(pace.timed(turn)).await?;
-                pace.maybe_sleep(worked).await;
+                if !self.moments.is_short_of_space() {
+                    pace.maybe_sleep(worked).await;
+                }
                 if let Some((file, contents)) = finished {
                     written_bytes += place.write_file(&file, contents).await?;
                     part.files.push(file);

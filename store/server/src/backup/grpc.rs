@@ -74,7 +74,6 @@ impl Backups {
             .await
             .is_err()
         {
-            self.calls.expire_moments();
             if leads_first_region(self.context.platform.as_ref())
                 && self.backup_slot.available_permits() > 0
                 && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await

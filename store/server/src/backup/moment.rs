@@ -3,56 +3,51 @@
 //! Together, the snapshots form a state that a crash of all stores could have left. A cross-region
 //! transaction on raw keys may be half applied in them. It is included in full if any snapshot has
 //! its record as committed.
+//!
+//! Each region's snapshot keeps only the region's own tables, until the coordinator releases it.
+//! `snapshots` holds them, and `upkeep` limits their time and their disk space.
+
+mod snapshots;
+pub(crate) mod upkeep;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use parking_lot::Mutex;
 use tinykv_command::locking::{Lock, Record};
-use tinykv_keys::KeyView;
 use tinykv_keys::engine::Kind;
+use tinykv_keys::{Bounds, KeyView};
 use tinykv_lsm::Snapshot;
 use tinykv_machine::mvcc::KeyRange;
 use tinykv_machine::raw::read::View;
-use tinykv_machine::space::Space;
-use tinykv_proto::backup::{MomentRequest, MomentResponse, RawTransaction, Stamp, Step};
+use tinykv_machine::space::{self, Space};
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_proto::backup::{
+    MomentRange, MomentRequest, MomentResponse, RawTransaction, Stamp, Step,
+};
 use tinykv_raft::GroupId;
-use tinykv_replica::Region;
+use tinykv_replica::{ReadState, Region};
 use tinykv_transaction::Timestamp;
 use tonic::Status;
 
 use super::BackupService;
 use super::source::Source;
 use crate::context::convert::region_to_proto;
-use crate::context::pause::{PAUSE_MAX, Pause};
+use crate::context::pause::{PAUSE_LIMIT_MAX, PAUSE_LIMIT_MIN, Pause};
 use crate::mvcc::commits::ReadKeys;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::read::FirstAttempt;
 use crate::serve::routing::{RegionError, Target};
+use snapshots::{MomentSnapshot, snapshot_lost_error};
 
-/// Time for which a moment is kept after its last step.
-const SNAPSHOT_TTL: Duration = Duration::from_secs(60);
+pub(crate) use snapshots::MomentSnapshots;
 
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
-const MOMENTS_MAX: usize = 8;
-const REGIONS_AT_ONCE: usize = 64;
 
-/// The moments that a store takes part in, by their ids.
-#[derive(Debug, Default)]
-pub(crate) struct MomentSnapshots {
-    all: Mutex<BTreeMap<u64, MomentSnapshot>>,
-}
-
-#[derive(Debug, Default)]
-struct MomentSnapshot {
-    expires_at: Duration,
-    pauses_transactions: bool,
-    /// The regions that this store led before the pause.
-    led: Vec<(Target, Stamp)>,
-    sources: BTreeMap<GroupId, Source>,
-}
+/// The leaderships that are confirmed together. Each further batch may cost a round trip.
+const REGIONS_AT_ONCE: usize = 1024;
 
 impl BackupService {
     /// Executes one step of a moment.
@@ -60,22 +55,15 @@ impl BackupService {
         &self,
         request: MomentRequest,
     ) -> Result<MomentResponse, Status> {
-        let (id, version, moments) = (request.moment, Timestamp(request.timestamp), &self.moments);
+        let (id, version) = (request.moment, Timestamp(request.timestamp));
         let step = async {
             match request.step() {
-                Step::Prepare => self.prepare(id, version).await?,
-                Step::Pause => self.with_moment(id, |moment| {
-                    let pause = Pause {
-                        began: self.shared.platform.now(),
-                        limit: PAUSE_MAX,
-                        includes_mvcc: moment.pauses_transactions,
-                    };
-                    self.shared.pauses.begin(id, pause);
-                })?,
+                Step::Prepare => self.prepare(id, version, request.range).await?,
+                Step::Pause => self.pause(id, Duration::from_micros(request.pause_limit_us))?,
                 Step::Capture => return self.capture(id, version).await,
-                Step::Keep => self.with_moment(id, |_| ())?,
+                Step::Keep => return self.keep(id, &request.finished_regions),
                 Step::Release => {
-                    moments.all.lock().remove(&id);
+                    self.moments.all.lock().remove(&id);
                     self.shared.pauses.end(id, self.shared.platform.now());
                 }
             }
@@ -95,15 +83,6 @@ impl BackupService {
             ServeError::Backup(error) => Status::failed_precondition(error.to_string()),
             ServeError::Storage(reason) => Status::data_loss(reason),
         })
-    }
-
-    /// Drops expired moments, whose coordinators have presumably crashed.
-    pub(crate) fn expire_moments(&self) {
-        let now = self.shared.platform.now();
-        self.moments
-            .all
-            .lock()
-            .retain(|_, moment| now < moment.expires_at);
     }
 
     /// Returns a moment's snapshot and the regions that this store led in it.
@@ -147,10 +126,22 @@ impl BackupService {
         self.on_pool(complete).await
     }
 
-    async fn prepare(&self, id: u64, version: Timestamp) -> Result<(), ServeError> {
+    async fn prepare(
+        &self,
+        id: u64,
+        version: Timestamp,
+        range: Option<MomentRange>,
+    ) -> Result<(), ServeError> {
+        let involved = bounds(range.as_ref().filter(|it| !it.needs_all_records));
+        let is_involved = |entry: &RegionEntry| {
+            let view = entry.view();
+            let state = view.state.as_ref();
+            state.is_some_and(|it| space::bounds(&it.region).overlaps(&involved))
+        };
         let entries = self.shared.platform.directory().all();
         let targets: Vec<Target> = entries
             .iter()
+            .filter(|entry| is_involved(entry))
             .filter_map(|entry| self.target_if_leader(entry))
             .collect();
         let prepare = |target: Target| async move {
@@ -168,28 +159,54 @@ impl BackupService {
             .buffered(REGIONS_AT_ONCE)
             .try_collect()
             .await?;
-        let mut all = self.moments.all.lock();
-        if all.len() >= MOMENTS_MAX {
-            return Err(busy("too many backups and clones are in progress"));
-        }
-        let pauses_transactions = version == Timestamp::ZERO;
-        all.insert(
-            id,
-            MomentSnapshot {
-                expires_at: self.deadline(SNAPSHOT_TTL),
-                pauses_transactions,
-                led,
-                ..MomentSnapshot::default()
-            },
-        );
-        Ok(())
+        let moment = MomentSnapshot {
+            is_for_clone: version == Timestamp::ZERO && range.is_none(),
+            range,
+            led: Some(led),
+            ..MomentSnapshot::default()
+        };
+        self.moments.insert(id, moment, self.shared.platform.now())
+    }
+
+    fn pause(&self, id: u64, limit: Duration) -> Result<(), ServeError> {
+        let limit = limit.clamp(PAUSE_LIMIT_MIN, PAUSE_LIMIT_MAX);
+        let began = self.shared.platform.now();
+        self.with_moment(id, |moment| {
+            // A late copy of the request must not renew a pause that has expired.
+            if moment.pause_ends_at.is_some() {
+                return;
+            }
+            moment.pause_ends_at = Some(began + limit);
+            if moment.range.is_some() {
+                self.moments.on_ranged_pause(began + limit, limit);
+            }
+            let pause = Pause {
+                began,
+                limit,
+                includes_mvcc: moment.is_for_clone,
+            };
+            self.shared.pauses.begin(id, pause);
+        })
     }
 
     async fn capture(&self, id: u64, version: Timestamp) -> Result<MomentResponse, ServeError> {
-        let snapshot = &self.shared.platform.lsm().snapshot();
-        let pause = self.shared.pauses.end(id, self.shared.platform.now());
-        let led = self.with_moment(id, |moment| std::mem::take(&mut moment.led))?;
-        let pause = pause.ok_or_else(|| busy("the stores could not all be paused within 80 ms"))?;
+        let platform = &self.shared.platform;
+        let (paused, range, is_for_clone) = self.with_moment(id, |moment| {
+            let paused = moment.led.take().zip(moment.pause_ends_at);
+            (paused, moment.range.clone(), moment.is_for_clone)
+        })?;
+        let (led, pause_ends_at) = paused.ok_or_else(|| busy("the store is not paused"))?;
+
+        // Take the snapshot before ending the pause, and then check that it was still in force.
+        self.await_applied(&led, pause_ends_at).await;
+        let snapshot = &platform.lsm().snapshot();
+        let pause = self.shared.pauses.end(id, platform.now());
+        let pause = pause.ok_or_else(|| busy("the stores could not all be paused in time"))?;
+        if range.is_some() {
+            self.moments.on_ranged_pause(platform.now(), pause);
+        }
+
+        // The rest may wait, so it runs after the pause has ended.
         let confirm = |(target, before): (Target, Stamp)| async move {
             let to = self.step_destination(target);
             let (region, after) = (self.confirm_leadership(&to).await?, self.stamp(&to)?);
@@ -206,18 +223,54 @@ impl BackupService {
                 version => self.resolve_locks(&to, source, version).await,
             }
         };
-        let sources: Vec<Source> = stream::iter(led)
+        let mut sources: Vec<Source> = stream::iter(led)
             .map(confirm)
             .buffered(REGIONS_AT_ONCE)
             .try_collect()
             .await?;
+        let select = move || {
+            let response = describe(&sources, range.as_ref(), pause)?;
+            sources.retain(|it| space::bounds(&it.region).overlaps(&bounds(range.as_ref())));
+            if !is_for_clone {
+                sources.iter_mut().for_each(narrow);
+            }
+            Ok((response, sources))
+        };
+        let (response, sources) = self.on_pool(select).await?;
+        let sources = sources.into_iter().map(|it| (it.region.id, it)).collect();
+        self.with_moment(id, |moment| moment.sources = sources)?;
+        Ok(response)
+    }
+
+    /// Waits until the regions have applied their commit indexes, or until the pause has expired. A
+    /// follower may already have shown those entries to a client (B3).
+    async fn await_applied(&self, led: &[(Target, Stamp)], pause_ends_at: Duration) {
+        let platform = &self.shared.platform;
+        let progress = |entry: &RegionEntry| entry.reads().with(ReadState::progress);
+        let entries = led
+            .iter()
+            .filter_map(|(target, _)| platform.directory().group(target.region));
+        let mut behind = Vec::from_iter(entries.map(|it| (progress(&it).commit.index, it)));
+        loop {
+            behind.retain(|(commit, entry)| progress(entry).applied < *commit);
+            if behind.is_empty() || platform.now() >= pause_ends_at {
+                return;
+            }
+            platform.sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn keep(&self, id: u64, finished_regions: &[u64]) -> Result<MomentResponse, ServeError> {
         self.with_moment(id, |moment| {
-            moment.sources = sources
-                .iter()
-                .map(|it| (it.region.id, it.clone()))
-                .collect()
-        })?;
-        self.on_pool(move || describe(&sources, pause)).await
+            for region in finished_regions {
+                moment.sources.remove(&GroupId(*region));
+            }
+            MomentResponse {
+                pinned_bytes: moment.pinned_bytes,
+                pinning_regions: moment.pinning_regions.iter().map(|it| it.0).collect(),
+                ..MomentResponse::default()
+            }
+        })
     }
 
     /// Confirms that this store leads the region and has applied all committed entries.
@@ -247,14 +300,33 @@ impl BackupService {
         id: u64,
         change: impl FnOnce(&mut MomentSnapshot) -> T,
     ) -> Result<T, ServeError> {
-        let mut all = self.moments.all.lock();
-        let moment = all.get_mut(&id).ok_or_else(snapshot_lost_error)?;
-        moment.expires_at = self.deadline(SNAPSHOT_TTL);
-        Ok(change(moment))
+        self.moments.with(id, self.shared.platform.now(), change)
     }
 }
 
-fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, ServeError> {
+/// Returns the routing keys of a moment.
+fn bounds(range: Option<&MomentRange>) -> Bounds<'_> {
+    match range {
+        Some(range) => Bounds::new(&range.start_key, &range.end_key),
+        None => Bounds::new(&[], &[]),
+    }
+}
+
+/// Makes a region's snapshot let go of the tables that have neither its data nor its state.
+fn narrow(source: &mut Source) {
+    let state_key = space::region_state_key(source.region.id);
+    let after_state_key = [&state_key[..], &[0]].concat();
+    let mut ranges = vec![(Bytes::copy_from_slice(&state_key), after_state_key.into())];
+    let data = space::data_ranges(&source.region).into_iter();
+    ranges.extend(data.map(|it| (it.start, it.end)));
+    source.snapshot = source.snapshot.narrowed(&ranges);
+}
+
+fn describe(
+    sources: &[Source],
+    range: Option<&MomentRange>,
+    pause: Duration,
+) -> Result<MomentResponse, ServeError> {
     let mut response = MomentResponse {
         pause_us: pause.as_micros() as u64,
         ..MomentResponse::default()
@@ -263,6 +335,7 @@ fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Serve
         response
             .regions
             .extend(region_to_proto(&source.region, KeyView::Stored));
+        response.stamps.extend(source.stamp);
         let records = source
             .records(Kind::RawRecord, Record::decode)?
             .into_iter()
@@ -273,21 +346,28 @@ fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Serve
                 primary,
                 serial: it.serial.0,
             }));
+        if range.is_some_and(|it| !it.needs_all_records) {
+            response.has_outside_records |= has_outside_records(source, bounds(range))?;
+        }
     }
     Ok(response)
+}
+
+/// Returns whether a key in `range` is locked by a transaction whose record may be in a region that
+/// takes no part in the moment.
+fn has_outside_records(source: &Source, range: Bounds<'_>) -> Result<bool, ServeError> {
+    let own = space::bounds(&source.region);
+    let locks = source.records(Kind::RawLock, Lock::decode)?;
+    Ok(locks.iter().any(|(key, lock)| {
+        let primary = &lock.owner.primary;
+        range.contains_raw(key) && !range.contains_raw(primary) && !own.contains_raw(primary)
+    }))
 }
 
 fn busy(reason: &'static str) -> ServeError {
     RegionError::Busy {
         reason,
-        wait: PAUSE_MAX,
+        wait: PAUSE_LIMIT_MIN,
     }
-    .into()
-}
-
-fn snapshot_lost_error() -> ServeError {
-    tinykv_backup::Error::Refused(
-        "the store has lost its snapshot, possibly in a restart: try again".to_owned(),
-    )
     .into()
 }

@@ -10,7 +10,10 @@ use tinykv_command::Operation;
 use super::platform::Platform;
 
 /// The time limit of a pause, unless the stores are far apart.
-pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(80);
+pub(crate) const PAUSE_LIMIT_MIN: Duration = Duration::from_millis(80);
+
+/// The longest pause that a coordinator may request.
+pub(crate) const PAUSE_LIMIT_MAX: Duration = Duration::from_secs(2);
 
 /// The pauses in force on a store, by their ids.
 #[derive(Debug, Default)]

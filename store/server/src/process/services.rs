@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::{tikv_grpc, tinykv_grpc};
 use crate::archive::{ArchiveService, fence, limits};
-use crate::backup::BackupService;
+use crate::backup::{BackupService, moment};
 use crate::context::StoreContext;
 use crate::context::platform::PlatformFuture;
 use crate::feed::{self, FeedService, Tails};
@@ -82,8 +82,9 @@ impl Services {
     pub fn local_tasks(
         &self,
         context: &StoreContext,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 4] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 5] {
         let sweeps = sweeper::run(context.clone(), Arc::clone(&self.raw.coordinated));
+        let moments = moment::upkeep::run(context.clone(), self.backup.clone());
         [
             ("raw locks", Box::pin(sweeps)),
             (
@@ -92,6 +93,7 @@ impl Services {
             ),
             ("fence", Box::pin(fence::run(context.clone()))),
             ("pages", Box::pin(garbage::run(context.clone()))),
+            ("moments", Box::pin(moments)),
         ]
     }
 

@@ -3,7 +3,7 @@
 //! | module | limit |
 //! | --- | --- |
 //! | this one | the bytes of commands in flight |
-//! | `write_rate` | the rate of writes while the engine is under pressure |
+//! | `write_rate` | the rate of writes while the engine is under pressure, or backups pin much of the disk |
 //! | `memory` | the memory of running calls |
 //! | `lanes` | the threads of heavy calls |
 //! | `backlog` | the time that a call spends in any queue |
@@ -18,10 +18,11 @@ pub(crate) mod memory;
 mod overload;
 mod write_rate;
 
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_lsm::{Lsm, PressureCause};
+use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::probe;
 use tinykv_process::memory::{COMMAND_BYTES_WHILE_LOW, MemoryMonitor, MemoryPool, Reservation};
 
@@ -44,6 +45,9 @@ const LOW_MEMORY_BYTES_MIN: usize = 16 << 10;
 /// Maximum time for which a request waits for memory.
 const WAIT_MAX: Duration = Duration::from_millis(800);
 
+/// The highest pressure from the files that backups pin, in percent. At 100 no write would start.
+const PINNED_PERCENT_MAX: u8 = 99;
+
 /// Starts a timer of the platform.
 type Sleep<'a> = &'a (dyn Fn(Duration) -> PlatformFuture<'a, ()> + Sync);
 
@@ -52,6 +56,8 @@ pub(crate) struct Admission {
     lsm: Lsm,
     memory: MemoryMonitor,
     rate: Mutex<WriteRate>,
+    /// The pressure from the files that backups pin, in percent.
+    pinned_percent: AtomicU8,
     pub(crate) lanes: Lanes,
     pub(crate) backlog: BacklogRule,
 }
@@ -67,6 +73,7 @@ impl Admission {
             lsm,
             memory,
             rate: Mutex::default(),
+            pinned_percent: AtomicU8::new(0),
             lanes,
             backlog,
         }
@@ -75,6 +82,12 @@ impl Admission {
     /// Returns the pool from which running calls reserve their memory.
     pub(crate) fn pool(&self) -> &MemoryPool {
         self.memory.calls()
+    }
+
+    /// Sets the pressure from the files that backups pin, from 0 to 1. It slows writes, but never stops them.
+    pub(crate) fn set_pinned_pressure(&self, fraction: f64) {
+        let percent = ((fraction * 100.0) as u8).min(PINNED_PERCENT_MAX);
+        self.pinned_percent.store(percent, Ordering::Relaxed);
     }
 
     /// Waits until a command of `bytes` bytes may be proposed. The reservation must be held until the
@@ -92,7 +105,7 @@ impl Admission {
     ) -> Result<Reservation, Overload> {
         let mut now = clock();
         let (arrival, mut uncounted) = (now, Some(bytes));
-        while let pressure = self.lsm.pressure()
+        while let pressure = self.pressure(is_disk_full)
             && pressure.fraction > 0.0
             && (pressure.cause == PressureCause::Memtables || !is_disk_full)
         {
@@ -120,6 +133,20 @@ impl Admission {
             sleep,
         )
         .await
+    }
+
+    /// Returns the engine's pressure, or that of pinned files if it is higher. Those are the debt of
+    /// compactions that cannot free their inputs yet.
+    fn pressure(&self, is_disk_full: bool) -> Pressure {
+        let engine = self.lsm.pressure();
+        let fraction = f64::from(self.pinned_percent.load(Ordering::Relaxed)) / 100.0;
+        if is_disk_full || fraction <= engine.fraction {
+            return engine;
+        }
+        Pressure {
+            fraction,
+            cause: PressureCause::Debt,
+        }
     }
 
     async fn reserve(

@@ -43,6 +43,18 @@ fn commands_are_refused_until_earlier_ones_return_their_bytes() {
 }
 
 #[test]
+fn pinned_files_slow_a_bulk_load_and_stop_no_write() {
+    let (_dir, admission) = admission();
+    admission.set_pinned_pressure(1.0);
+    admit(&admission, COMMAND_BYTES_MAX).expect("it is the first");
+    let second = admit(&admission, COMMAND_BYTES_MAX);
+    assert_eq!(second.err(), Some(Overload::Compactions));
+    admit(&admission, 100).expect("it is small");
+    admission.set_pinned_pressure(0.0);
+    admit(&admission, COMMAND_BYTES_MAX).expect("the backup is over");
+}
+
+#[test]
 fn a_large_command_runs_alone_while_memory_is_low() {
     let (_dir, admission) = admission();
     admission.memory.record_resident(BUDGET);
