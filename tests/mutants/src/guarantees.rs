@@ -47,6 +47,7 @@ impl Mutant {
             | Mutant::ReadersUnnoticed => "T1, C5",
             Mutant::RawLockOverwritten => "C1, C6",
             Mutant::BackupOverlooksLock | Mutant::BackupKeepsOutdatedFile => "B2",
+            Mutant::BackupPerRegion => "B3",
             Mutant::StaleRead => "C1",
             Mutant::RawLockOverlooked => "C1, C6",
             Mutant::LostRawLockPrepared => "C1, C6",

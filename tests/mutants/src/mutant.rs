@@ -117,6 +117,8 @@ pub enum Mutant {
     /// A backup reuses a file from the previous backup, although the file lacks a version that was
     /// too new for that backup.
     BackupKeepsOutdatedFile,
+    /// A backup of one moment reads each region at its own time.
+    BackupPerRegion,
     /// A transaction on raw keys commits although it has lost a lock.
     LostRawLockPrepared,
     /// A range delete does not wait for the locks of transactions on raw keys.
@@ -535,6 +537,7 @@ impl Mutant {
         Mutant::StaleRead,
         Mutant::BackupOverlooksLock,
         Mutant::BackupKeepsOutdatedFile,
+        Mutant::BackupPerRegion,
         Mutant::LostRawLockPrepared,
         Mutant::RangeDeleteIgnoresLocks,
         Mutant::RawRecordForgottenEarly,

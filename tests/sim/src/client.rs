@@ -31,7 +31,7 @@ use super::runtime::Tasks;
 use super::workload::ClientOperation;
 
 pub(super) use self::link::key_of;
-pub(super) use self::message::{Asked, AttemptId, Method, Packet};
+pub(super) use self::message::{Asked, AttemptId, MOMENT_REFUSED, Method, Packet};
 pub(super) use self::proposed_writes::ProposedWrites;
 pub(super) use self::replicas::ReplicaChoice;
 

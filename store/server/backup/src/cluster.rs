@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_client::placement::Link;
 use tinykv_keys::RoutingKey;
-use tinykv_keys::cluster_version::ENCRYPTION_FROM;
+use tinykv_keys::cluster_version::{ENCRYPTION_FROM, STATE_COPIES_FROM};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{
@@ -30,6 +30,7 @@ use tokio::time::sleep;
 use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Error, root_cause};
+use crate::job::is_one_moment;
 use crate::retry::{no_leader, with_retries};
 use crate::{Host, HostFuture, Location, Region, Runtime, SystemRuntime};
 
@@ -68,8 +69,6 @@ impl Cluster {
     /// that store's id and the initial progress.
     pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         self.refresh().await?;
-        // Placement checks the cluster version, because an older store would ignore the request.
-        self.configuration(request).await?;
         with_retries(self, || self.start_once(request)).await
     }
 
@@ -89,7 +88,16 @@ impl Cluster {
             .iter()
             .find(|it| !(request.skips_unavailable && it.is_unavailable));
         let store = first.map_or(0, |it| it.leader.store_id);
-        let answer = self.store(store)?.start(request.clone()).await;
+
+        // During an upgrade, a store before 0.2.0 may coordinate. It would default to less.
+        let has_configuration = self.cluster_version().await? >= STATE_COPIES_FROM;
+        let request = StartRequest {
+            is_one_moment: is_one_moment(request),
+            with_users: has_configuration && !request.without_users,
+            with_settings: has_configuration && !request.without_settings,
+            ..request.clone()
+        };
+        let answer = self.store(store)?.start(request).await;
         Ok((store, into_message(store, answer)?))
     }
 
@@ -269,18 +277,25 @@ impl Host for Cluster {
         })
     }
 
+    fn clock_lag_ms(&self) -> HostFuture<'_, i64> {
+        Box::pin(async {
+            let overview = self.link.call_until_answered(OverviewRequest::default());
+            Ok(overview.await?.clock_ahead_ms)
+        })
+    }
+
     fn configuration<'a>(
         &'a self,
         request: &'a StartRequest,
     ) -> HostFuture<'a, Option<Configuration>> {
         Box::pin(async {
-            if !request.with_users && !request.with_settings {
+            if self.cluster_version().await? < STATE_COPIES_FROM {
                 return Ok(None);
             }
             let request = ExportConfigurationRequest {
                 header: None,
-                with_users: request.with_users,
-                with_settings: request.with_settings,
+                with_users: !request.without_users,
+                with_settings: !request.without_settings,
             };
             Ok(self.link.call_until_answered(request).await?.configuration)
         })

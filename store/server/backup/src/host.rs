@@ -50,7 +50,11 @@ pub trait Host: Runtime + Debug {
     /// Allocates a timestamp.
     fn timestamp(&self) -> HostFuture<'_, u64>;
 
-    /// Returns the users and settings that a backup should include, if any.
+    /// Asks placement how far its time is behind the wall clock. Negative if it is ahead.
+    fn clock_lag_ms(&self) -> HostFuture<'_, i64>;
+
+    /// Returns the users and settings that a backup should include. Returns `None` if the cluster
+    /// version allows neither.
     fn configuration<'a>(
         &'a self,
         request: &'a StartRequest,

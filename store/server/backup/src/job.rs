@@ -1,5 +1,12 @@
-//! Coordinates one backup. In each round, the leaders export the ranges that are still missing, one
-//! range at a time per store.
+//! Coordinates one backup: it captures a moment, runs the `exports`, and writes the manifest.
+//!
+//! If the moment is lost, the backup starts again and reuses the files that are still current. It
+//! then has a new timestamp and id, because the old ones would claim a time before later writes.
+//! It never falls back to reading each region at its own time.
+
+mod exports;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,34 +14,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
 use tinykv_keys::cluster_version::ENCRYPTION_FROM;
-use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::backup::{Manifest, Part, Progress, StartRequest};
 use tinykv_proto::pdpb::UpdateServiceGcSafePointRequest;
 use tokio::sync::Notify;
 
+use crate::cluster_snapshot::Capture;
 use crate::lock::{Holder, after_removals};
-use crate::retry::{RetryPolicy, no_leader, with_retries};
-use crate::{ClusterSnapshot, Error, Host, Location, Region, manifest};
+use crate::retry::{RetryPolicy, with_retries};
+use crate::{ClusterSnapshot, Error, Host, Location, manifest};
 
 const UNFINISHED: &str = "unfinished";
 
-/// Interval at which the finished parts are saved and the garbage collection hold and snapshots are
-/// renewed.
+/// Interval at which the finished parts are saved and the garbage collection hold is renewed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time to live of the garbage collection hold, in seconds. It limits how long a dead coordinator
 /// blocks collection.
 const HOLD_TTL_S: i64 = 300;
 
-/// Time for which a partial backup waits for unavailable keys. It outlasts an election or a split.
-const SKIP_DELAY: Duration = Duration::from_secs(5);
+/// The backup fails when it has lost this many moments.
+const LOST_MOMENTS_MAX: usize = 3;
 
-/// A request to export one range of a region.
-type Task = (Region, ExportRegionRequest);
+/// A capture that has to wait takes a new timestamp after this time, so that the backup's id stays
+/// close to its moment.
+const TIMESTAMP_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The parts of earlier backups whose files still exist, keyed by their bounds.
 type ReusableParts = BTreeMap<(Bytes, Bytes), Part>;
@@ -44,12 +52,20 @@ type ReusableParts = BTreeMap<(Bytes, Bytes), Part>;
 pub struct Job {
     host: Arc<dyn Host>,
     place: Location,
-    timestamp: u64,
-    skips_unavailable: bool,
-    /// Ends the exports, so that a partial backup can begin.
+    request: StartRequest,
+    /// Ends the backup, so that a partial one can begin.
     cancellation: Notify,
+    /// The time at which the manifest's timestamp was allocated.
+    begun_at: Mutex<Duration>,
+    /// Locked before `progress`.
     manifest: Mutex<Manifest>,
     progress: Mutex<Progress>,
+}
+
+/// The end of an attempt that has met no error.
+enum Attempt {
+    Exported,
+    MomentLost { reason: String },
 }
 
 impl Job {
@@ -63,17 +79,12 @@ impl Job {
             host.require_version(ENCRYPTION_FROM, "encrypted backups")
                 .await?;
         }
-        let (timestamp, cluster_id) = (host.timestamp().await?, host.cluster_id());
-        place.claim(cluster_id).await?;
-        let manifest = Manifest {
-            cluster_id,
-            timestamp,
-            is_one_moment: !request.is_per_region && !request.skips_unavailable,
-            configuration: host.configuration(request).await?,
-            ..Manifest::default()
-        };
+        let manifest = empty_manifest(&*host, request).await?;
+        let begun_at = host.now();
+        place.claim(manifest.cluster_id).await?;
         let progress = Progress {
-            id: manifest::id(timestamp),
+            id: manifest::id(manifest.timestamp),
+            first_id: manifest::id(manifest.timestamp),
             url: place.url().to_owned(),
             key_id: place.keys().first_id(),
             ..Progress::default()
@@ -81,9 +92,9 @@ impl Job {
         Ok(Job {
             host,
             place,
-            timestamp,
-            skips_unavailable: request.skips_unavailable,
+            request: request.clone(),
             cancellation: Notify::new(),
+            begun_at: begun_at.into(),
             manifest: manifest.into(),
             progress: progress.into(),
         })
@@ -96,12 +107,12 @@ impl Job {
 
     /// Returns the backup's time in milliseconds since the Unix epoch.
     pub fn time_ms(&self) -> u64 {
-        Timestamp(self.timestamp).unix_ms()
+        Timestamp(self.timestamp()).unix_ms()
     }
 
     /// Cancels a whole backup that lacks only unavailable keys, and returns whether it did.
     pub fn cancel_if_blocked(&self) -> bool {
-        let is_blocked = !self.skips_unavailable && self.is_blocked();
+        let is_blocked = !self.request.skips_unavailable && self.is_blocked();
         if is_blocked {
             self.cancellation.notify_one();
         }
@@ -133,26 +144,22 @@ impl Job {
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let reusable = with_retries(&*self.host, || self.reusable_parts()).await?;
-        let is_one_moment = self.manifest.lock().is_one_moment;
-        let moment = if is_one_moment {
-            ClusterSnapshot::capture(&*self.host, self.timestamp).await?
-        } else {
-            ClusterSnapshot::default()
-        };
-        self.progress.lock().pause_us = moment.pause_us;
-        let exported = tokio::select! {
-            biased;
-            exported = self.export_all(&moment, &reusable) => exported,
-            () = self.cancellation.notified() => Err(Error::Unavailable(
-                "some keys are unavailable, and a partial backup was started instead".to_owned(),
-            )),
-            never = self.keep_alive(&moment) => match never {},
-        };
-        moment.release(&*self.host).await;
-        if exported.is_err() {
-            self.save().await;
-            return exported;
+        while let Attempt::MomentLost { reason } = self.attempt().await? {
+            tracing::warn!("the moment of a backup is lost: {reason}");
+            let lost = {
+                let mut progress = self.progress.lock();
+                progress.is_captured = false;
+                progress.lost_moments.push(reason.clone());
+                progress.lost_moments.len()
+            };
+            if lost >= LOST_MOMENTS_MAX {
+                return Err(Error::Unavailable(format!(
+                    "the backup has lost its moment {lost} times ({reason}): keep the stores \
+                     running with more free space, or use an archive, or --per-region, which may \
+                     hold half of a transaction"
+                )));
+            }
+            self.begin_again().await?;
         }
         let part = |gap: Bounds<'_>| Part {
             start_key: Bytes::copy_from_slice(gap.start),
@@ -171,6 +178,98 @@ impl Job {
         .await
     }
 
+    /// Exports all ranges, from one moment unless the request says otherwise.
+    async fn attempt(&self) -> Result<Attempt, Error> {
+        let host = &*self.host;
+        let reusable = with_retries(host, || self.reusable_parts()).await?;
+        let moment = if is_one_moment(&self.request) && !planted(Mutant::BackupPerRegion) {
+            self.capture().await?
+        } else {
+            ClusterSnapshot::default()
+        };
+        let exports = async {
+            let Err(error) = self.export_all(&moment, &reusable).await else {
+                return Ok(Attempt::Exported);
+            };
+            let reason = moment.loss(host).await.ok_or(error)?;
+            Ok(Attempt::MomentLost { reason })
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = exports => outcome,
+            () = self.cancellation.notified() => Err(cancelled()),
+            reason = moment.keep_alive(host) => Ok(Attempt::MomentLost { reason }),
+            never = self.save_regularly() => match never {},
+        };
+        moment.release(host).await;
+        {
+            let mut progress = self.progress.lock();
+            progress.pinned_bytes_max = progress.pinned_bytes_max.max(moment.pinned_bytes_max());
+        }
+        if !matches!(outcome, Ok(Attempt::Exported)) {
+            self.save().await;
+        }
+        outcome
+    }
+
+    async fn capture(&self) -> Result<ClusterSnapshot, Error> {
+        let (mut capture, mut patience) = (Capture::new(None), RetryPolicy::default());
+        loop {
+            if self.host.now() > *self.begun_at.lock() + TIMESTAMP_AGE_MAX {
+                self.begin_again().await?;
+            }
+            let mut error = match capture.attempt(&*self.host, self.timestamp()).await {
+                Ok(moment) => {
+                    let mut progress = self.progress.lock();
+                    progress.is_captured = true;
+                    progress.pause_us = progress.pause_us.max(moment.pause_us);
+                    progress.waits_for.clear();
+                    return Ok(moment);
+                }
+                Err(error) => error,
+            };
+            if self.is_blocked() {
+                add_skip_hint(&mut error);
+            }
+            self.progress.lock().waits_for = error.to_string();
+            tokio::select! {
+                biased;
+                () = self.cancellation.notified() => return Err(cancelled()),
+                waited = patience.wait(&*self.host, error) => waited?,
+            }
+        }
+    }
+
+    /// Gives the backup a new timestamp and id, and forgets its parts.
+    async fn begin_again(&self) -> Result<(), Error> {
+        let host = &*self.host;
+        let empty = with_retries(host, || empty_manifest(host, &self.request)).await?;
+        *self.begun_at.lock() = host.now();
+        {
+            let (mut manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
+            *progress = Progress {
+                id: manifest::id(empty.timestamp),
+                regions: 0,
+                regions_done: 0,
+                regions_unchanged: 0,
+                bytes: 0,
+                bytes_done: 0,
+                keys: 0,
+                ..progress.clone()
+            };
+            *manifest = Manifest {
+                written_bytes: manifest.written_bytes,
+                ..empty
+            };
+        }
+        self.set_gc_hold(HOLD_TTL_S).await;
+        Ok(())
+    }
+
+    fn timestamp(&self) -> u64 {
+        self.manifest.lock().timestamp
+    }
+
     /// Writes the manifest after checking that all its files are present and undamaged.
     async fn finish(&self) -> Result<(), Error> {
         let mut whole = self.manifest.lock().clone();
@@ -185,7 +284,7 @@ impl Job {
         }
         self.place
             .put(
-                &format!("backups/{}", manifest::id(self.timestamp)),
+                &format!("backups/{}", manifest::id(whole.timestamp)),
                 manifest::encode(&whole, self.place.keys()),
             )
             .await?;
@@ -203,7 +302,7 @@ impl Job {
         let parts = earlier
             .into_iter()
             .flatten()
-            .filter(|it| it.cluster_id == cluster_id && it.timestamp <= self.timestamp)
+            .filter(|it| it.cluster_id == cluster_id && it.timestamp <= self.timestamp())
             .flat_map(|it| it.parts)
             .filter(|part| {
                 part.files.iter().all(|file| {
@@ -219,144 +318,9 @@ impl Job {
             .collect())
     }
 
-    async fn export_all(
-        &self,
-        moment: &ClusterSnapshot,
-        reusable: &ReusableParts,
-    ) -> Result<(), Error> {
-        let (mut patience, mut skip_at) = (RetryPolicy::default(), None);
-        loop {
-            let done = self.progress().regions_done;
-            let Err(mut error) = self.export_round(moment, reusable).await else {
-                return Ok(());
-            };
-            if !self.is_blocked() {
-                skip_at = None;
-            } else if !self.skips_unavailable {
-                if let Error::Unavailable(reason) = &mut error {
-                    *reason += "; --skip-unavailable saves all other keys";
-                }
-            } else if self.host.now() >= *skip_at.get_or_insert(self.host.now() + SKIP_DELAY) {
-                return Ok(());
-            }
-            if self.progress().regions_done > done {
-                patience = RetryPolicy::default();
-            } else {
-                self.progress.lock().waits_for = error.to_string();
-            }
-            patience.wait(&*self.host, error).await?;
-        }
-    }
-
-    /// Runs one round of exports. Succeeds if no range is missing afterwards.
-    async fn export_round(
-        &self,
-        moment: &ClusterSnapshot,
-        reusable: &ReusableParts,
-    ) -> Result<(), Error> {
-        let tasks = match moment.id {
-            0 => self.tasks(&self.host.refresh().await?, moment),
-            _ => self.tasks(&moment.regions, moment),
-        };
-        let work = |tasks: Vec<Task>| async move {
-            for (region, request) in tasks {
-                match self.export(&region, request, reusable).await {
-                    // Stop, because this store's remaining tasks may be stale too.
-                    Err(error @ Error::Unavailable(_)) => return Ok(Some(error)),
-                    exported => exported?,
-                }
-            }
-            Ok::<_, Error>(None)
-        };
-        let errors = try_join_all(tasks.into_values().map(work)).await?;
-        if !manifest::missing(&self.manifest.lock()).is_empty() {
-            return Err(errors
-                .into_iter()
-                .flatten()
-                .next()
-                .unwrap_or_else(no_leader));
-        }
-        Ok(())
-    }
-
-    /// Returns whether ranges are missing, and no region could export any of them.
-    fn is_blocked(&self) -> bool {
-        let (manifest, regions) = (self.manifest.lock(), self.host.regions());
-        let missing = manifest::missing(&manifest);
-        let mut available = regions.iter().filter(|it| !it.is_unavailable);
-        !regions.is_empty()
-            && !missing.is_empty()
-            && !available.any(|region| missing.iter().any(|it| it.overlaps(&region.bounds())))
-    }
-
-    /// Returns the missing ranges, grouped by the leader's store.
-    fn tasks(&self, regions: &[Region], moment: &ClusterSnapshot) -> BTreeMap<u64, Vec<Task>> {
-        let (manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
-        (progress.regions, progress.bytes) = (progress.regions_done, progress.bytes_done);
-        let (gaps, mut tasks) = (manifest::missing(&manifest), BTreeMap::<_, Vec<_>>::new());
-        for region in regions
-            .iter()
-            .filter(|it| !(self.skips_unavailable && it.is_unavailable))
-        {
-            for gap in gaps.iter().filter(|gap| gap.overlaps(&region.bounds())) {
-                let range = gap.intersection(&region.bounds());
-                let request = ExportRegionRequest {
-                    context: region.context(),
-                    url: progress.url.clone(),
-                    timestamp: self.timestamp,
-                    start_key: Bytes::copy_from_slice(range.start),
-                    end_key: Bytes::copy_from_slice(range.end),
-                    previous: None,
-                    moment: moment.id,
-                    committed: moment.committed.clone(),
-                };
-                progress.regions += 1;
-                progress.bytes += region.size;
-                tasks
-                    .entry(region.leader.store_id)
-                    .or_default()
-                    .push((region.clone(), request));
-            }
-        }
-        tasks
-    }
-
-    async fn export(
-        &self,
-        region: &Region,
-        mut request: ExportRegionRequest,
-        reusable: &ReusableParts,
-    ) -> Result<(), Error> {
-        let previous = reusable.get(&(request.start_key.clone(), request.end_key.clone()));
-        request.previous = previous.and_then(|part| part.stamp);
-        let answer = self.host.export_region(region.leader.store_id, request);
-        let answer = region.check_response::<ExportRegionRequest>(answer.await?)?;
-        for file in answer.part.iter().flat_map(|it| &it.files) {
-            self.place.keys().require(
-                file.key_id,
-                &format!("a file of store {}", region.leader.store_id),
-            )?;
-        }
-        let (mut manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
-        progress.regions_unchanged += u64::from(answer.part.is_none());
-        let part = answer
-            .part
-            .or_else(|| previous.cloned())
-            .ok_or_else(no_leader)?;
-        progress.regions_done += 1;
-        progress.bytes_done += region.size;
-        progress.keys += part.files.iter().map(|file| file.keys).sum::<u64>();
-        progress.written_bytes += answer.written_bytes;
-        progress.waits_for.clear();
-        manifest.written_bytes += answer.written_bytes;
-        manifest.parts.push(part);
-        Ok(())
-    }
-
-    async fn keep_alive(&self, moment: &ClusterSnapshot) -> Infallible {
+    async fn save_regularly(&self) -> Infallible {
         loop {
             self.host.sleep(SAVE_INTERVAL).await;
-            let _the_export_tells = moment.step(&*self.host, Step::Keep).await;
             tokio::join!(self.set_gc_hold(HOLD_TTL_S), self.save());
         }
     }
@@ -371,15 +335,49 @@ impl Job {
     /// Sets the hold on garbage collection to expire in `ttl` seconds. Losing the hold does not
     /// affect correctness, because a store rejects a timestamp below its safe point.
     async fn set_gc_hold(&self, ttl: i64) {
-        let service_id = format!("backup-{}", manifest::id(self.timestamp)).into();
+        let service_id = format!("backup-{}", self.progress().first_id).into();
         let request = UpdateServiceGcSafePointRequest {
             header: None,
             service_id,
             ttl,
-            safe_point: self.timestamp,
+            safe_point: self.timestamp(),
         };
         if let Err(error) = self.host.hold(request).await {
             tracing::warn!("the backup's hold on garbage collection is not updated: {error}");
         }
     }
+}
+
+/// Returns whether a backup reads the raw keys of all regions at one moment.
+pub(crate) fn is_one_moment(request: &StartRequest) -> bool {
+    !request.is_per_region && !request.skips_unavailable
+}
+
+/// Returns a manifest with a new timestamp and no parts.
+async fn empty_manifest(host: &dyn Host, request: &StartRequest) -> Result<Manifest, Error> {
+    let (timestamp, clock_lag_ms, configuration) = futures::try_join!(
+        host.timestamp(),
+        host.clock_lag_ms(),
+        host.configuration(request)
+    )?;
+    Ok(Manifest {
+        cluster_id: host.cluster_id(),
+        timestamp,
+        is_one_moment: is_one_moment(request),
+        clock_lag_ms,
+        configuration,
+        ..Manifest::default()
+    })
+}
+
+fn add_skip_hint(error: &mut Error) {
+    if let Error::Unavailable(reason) = error {
+        *reason += "; --skip-unavailable saves all other keys";
+    }
+}
+
+fn cancelled() -> Error {
+    Error::Unavailable(
+        "some keys are unavailable, and a partial backup was started instead".to_owned(),
+    )
 }

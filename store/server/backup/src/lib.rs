@@ -25,11 +25,12 @@
 //! * A manifest is written last, after all its files are confirmed to exist at the location (B1).
 //! * Files are removed only while no backup or restore is running, and only if all manifests can be
 //!   read.
-//! * Transactional keys are read at one timestamp, and raw keys from one snapshot per region (B2).
+//! * Transactional keys are read at one timestamp, and raw keys at one moment (B2, B3). Only on request
+//!   does each region have its own moment.
 //!
 //! # Not included
 //!
-//! Backups omit old versions, and have users and settings only on request, in the manifest.
+//! Backups omit old versions.
 
 mod encryption;
 mod error;

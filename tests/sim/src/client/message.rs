@@ -12,6 +12,9 @@ use tinykv_store::process::services::Services;
 use tinykv_store::serve::call;
 use tonic::Status;
 
+/// The response to a step of a moment that the store refuses for good. It is no valid message.
+pub(crate) const MOMENT_REFUSED: &[u8] = &[u8::MAX];
+
 /// An encoded request to a store, or its encoded response.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
@@ -72,8 +75,13 @@ macro_rules! methods {
                 match self {
                     Method::Moment => {
                         let request = Message::decode(bytes).expect("a valid request");
-                        let response = services.moment(request).await;
-                        Ok(response.map_or(Vec::new(), |it| it.encode_length_delimited_to_vec()).into())
+                        Ok(match services.moment(request).await {
+                            Ok(response) => response.encode_length_delimited_to_vec().into(),
+                            Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+                                Bytes::from_static(MOMENT_REFUSED)
+                            }
+                            Err(_) => Bytes::new(),
+                        })
                     }
                     $(Method::$name => {
                         let decoded = <$request>::decode(bytes);

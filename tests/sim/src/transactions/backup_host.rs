@@ -25,7 +25,7 @@ use tinykv_proto::placement::Configuration;
 use tinykv_replica::StoreId;
 
 use super::net::{Net, Syscall};
-use crate::client::{Asked, Method, Packet};
+use crate::client::{Asked, MOMENT_REFUSED, Method, Packet};
 use crate::envelope::CLUSTER;
 
 /// The network loses single messages, where a real connection would repeat them or break.
@@ -64,7 +64,7 @@ impl BackupHost {
     /// Runs a backup, and returns its manifest unless it fails or its coordinator crashes.
     pub(crate) async fn back_up(self: &Arc<Self>) -> Option<Manifest> {
         let request = StartRequest {
-            is_per_region: !self.net.chance(5),
+            is_per_region: self.net.chance(2),
             ..StartRequest::default()
         };
         let job = Job::new(Arc::<BackupHost>::clone(self), &request)
@@ -90,6 +90,9 @@ impl BackupHost {
         }
         if backup.is_one_moment {
             probe::hit("backup_of_one_moment");
+        }
+        if !progress.lost_moments.is_empty() {
+            probe::hit("backup_started_again");
         }
         Some(backup)
     }
@@ -186,6 +189,10 @@ impl Host for BackupHost {
         self.net.timestamp().map(Ok).boxed()
     }
 
+    fn clock_lag_ms(&self) -> HostFuture<'_, i64> {
+        ready(Ok(0)).boxed()
+    }
+
     fn configuration<'a>(&'a self, _: &'a StartRequest) -> HostFuture<'a, Option<Configuration>> {
         ready(Ok(None)).boxed()
     }
@@ -278,6 +285,9 @@ impl Host for BackupHost {
                 .net
                 .exchange_bytes(StoreId(store), CALL_TIME_MAX, packet)
                 .await;
+            if answer.as_ref().is_ok_and(|it| it[..] == *MOMENT_REFUSED) {
+                return Err(Error::Refused("a step is refused".to_owned()));
+            }
             let response = answer
                 .ok()
                 .and_then(|it| Message::decode_length_delimited(it).ok());
