@@ -99,7 +99,8 @@ impl Addresses {
             .filter(|it| self.listeners.get(self.of(*it)) == Some(&Listener::Own(*it)))
         {
             Some(other) => self.of(other).to_owned(),
-            None => format!("host-{}:1", self.moves),
+            // On loopback, like all other stores, so that placement sees no separate hosts.
+            None => format!("[::1]:1{}", self.moves),
         };
         self.listen(store, new);
     }
