@@ -187,6 +187,7 @@ const MUST_HIT_RARELY: &[&str] = &[
     "backup_restored",
     "backup_restored_exactly",
     "backup_of_one_moment",
+    "backup_held_transactions_whole",
     "table_ingested",
     "table_kept_out",
     "backup_kept_a_region",

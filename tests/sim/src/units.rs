@@ -2,7 +2,7 @@
 //!
 //! It replaces the other clients in some seeds, and runs on the bank's machine. Its `clients` stand for
 //! the stores of Redis connections: they send `calls` by the shipped `Attempts`, beside `raw` writes on the
-//! same keys and `backups`. `races` and `relay` make rare orders of events frequent.
+//! same keys and `backups`, which `moments` tries to tear. `races` and `relay` make rare orders of events frequent.
 //!
 //! The `history` must have a serial order in an independent `model`. Values are unique and all keys are
 //! read at the end, so that also finds a lost or repeated unit. `records` checks what remains stored.
@@ -13,6 +13,7 @@ mod clients;
 mod commands;
 mod history;
 mod model;
+mod moments;
 mod races;
 mod raw;
 mod records;

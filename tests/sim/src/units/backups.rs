@@ -19,7 +19,7 @@ impl Application {
     pub(super) async fn take_backups(&self, place: Location) {
         let host = BackupHost::new(Arc::clone(&self.net), place);
         while !self.net.is_closing() {
-            if let Some(backup) = host.back_up().await {
+            if let Some(backup) = self.back_up_under_writes(&host).await {
                 for part in &backup.parts {
                     self.record_export(&host, part).await;
                 }

@@ -77,7 +77,7 @@ impl Application {
     /// Makes one call, and returns the results of the units that are known to have run.
     pub(super) async fn call(&self, pipeline: Pipeline) -> Vec<UnitResult> {
         let begin = self.net.now();
-        let results = Box::pin(self.repeat(self.attempts(&pipeline))).await;
+        let results = self.send_units(&pipeline).await;
         let count = results.as_ref().map_or(pipeline.units.len(), Vec::len);
         for (index, mut commands) in pipeline.units.into_iter().take(count).enumerate() {
             let result = results.as_ref().map(|it| &it[index]);
@@ -107,6 +107,11 @@ impl Application {
             });
         }
         results.unwrap_or_default()
+    }
+
+    /// Makes one call without recording it. Returns `None` if its outcome is unknown.
+    pub(super) async fn send_units(&self, pipeline: &Pipeline) -> Option<Vec<UnitResult>> {
+        Box::pin(self.repeat(self.attempts(pipeline))).await
     }
 
     pub(super) fn placement_time(&self) -> PlacementTime {
