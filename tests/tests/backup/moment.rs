@@ -1,10 +1,63 @@
-//! Clones and `--one-moment` backups capture a consistent snapshot of a cluster under writes (B3).
+//! Clones and backups capture a consistent snapshot of a cluster under writes (B3).
+
+mod space;
+mod torn;
+
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 use tinykv_client::{RawClient, TransactionClient, TransactionOptions, WriteBatch};
 use tinykv_cluster::Cluster;
 use tokio::task::JoinSet;
 
-use super::{PATIENCE, client, cluster, files, fill};
+use super::bucket::{Bucket, URL};
+use super::{PATIENCE, client, cluster, files, fill, wait_until};
+
+/// A `backup create` that has captured its moment, and whose bucket takes no file yet.
+struct HeldBackup<'a> {
+    bucket: &'a Mutex<Bucket>,
+    /// `None` once it has ended.
+    command: Option<Child>,
+}
+
+impl<'a> HeldBackup<'a> {
+    fn start(cluster: &Cluster, bucket: &'a Mutex<Bucket>) -> HeldBackup<'a> {
+        bucket.lock().expect("no panic").refusals = u32::MAX;
+        let command = Command::new(cluster.binary())
+            .args(["-u", &cluster.placements().join(","), "-o", "json"])
+            .args(["backup", "create", URL])
+            .env(
+                "TINYKV_BACKUP_CREDENTIALS",
+                cluster.log_dir().join("credentials"),
+            )
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn();
+        let command = Some(command.expect("it runs"));
+        let backup = HeldBackup { bucket, command };
+        wait_until("the first upload", || {
+            bucket.lock().expect("no panic").refusals < u32::MAX
+        });
+        backup
+    }
+
+    /// Lets the backup end, and returns the output of its command.
+    fn finish(mut self, cluster: &Cluster) -> serde_json::Value {
+        self.bucket.lock().expect("no panic").refusals = 0;
+        let command = self.command.take().expect("it runs");
+        let output = command.wait_with_output().expect("it ends");
+        assert!(output.status.success(), "{output:?}\n{}", cluster.logs());
+        serde_json::from_slice(&output.stdout).expect("JSON")
+    }
+}
+
+impl Drop for HeldBackup<'_> {
+    fn drop(&mut self) {
+        if let Some(command) = &mut self.command {
+            let _may_have_ended = command.kill().and_then(|()| command.wait());
+        }
+    }
+}
 
 /// Starts writers that each increment keys in five regions: sequentially, in one batch, or in one
 /// transaction.
@@ -79,7 +132,7 @@ async fn a_backup_is_a_consistent_snapshot() {
     let cluster = cluster(3).await;
     let _writers = write(&cluster).await;
     for round in 0..12 {
-        let pause_us = cluster.json("backup create b --one-moment --wait")["pause_us"].as_u64();
+        let pause_us = cluster.json("backup create b")["pause_us"].as_u64();
         assert!((Some(1)..Some(100_000)).contains(&pause_us), "{pause_us:?}");
         cluster.json(&format!("restore b --prefix k --to {round}/k"));
         assert_one_moment(&cluster.placements(), &format!("{round}/")).await;
@@ -105,7 +158,7 @@ async fn a_clone_starts_from_a_consistent_snapshot_and_is_independent() {
     });
 
     clone.put("only", "in the clone").await.expect("written");
-    cluster.json("del --prefix k1 --yes");
+    cluster.json("del --raw --prefix k1 --yes");
     cluster.json("clone stop trial");
     assert!(cluster.json("clone list")[0]["process"].is_null());
     cluster.json("clone start trial");
