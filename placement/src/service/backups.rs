@@ -154,3 +154,52 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
     }
     Ok(next)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(version: u32, backups: Backups) -> State {
+        let mut state = State::default();
+        let raise = Command::RaiseClusterVersion {
+            version,
+            members: Vec::new(),
+            stores: Vec::new(),
+        };
+        state.apply(raise, &mut Vec::new());
+        state.apply(Command::SetBackups(backups), &mut Vec::new());
+        state
+    }
+
+    #[test]
+    fn a_stored_schedule_without_options_has_all_that_its_version_allows() {
+        let contents = |version| {
+            let stored = Backups {
+                url: "/backups".to_owned(),
+                ..Backups::default()
+            };
+            let schedule = status(&state(version, stored), 0).schedule;
+            schedule.map(|it| [it.is_one_moment, it.with_users, it.with_settings])
+        };
+        assert_eq!(contents(6), Some([true, false, false]));
+        assert_eq!(contents(9), Some([true; 3]));
+    }
+
+    #[test]
+    fn only_the_options_of_a_schedule_need_version_10() {
+        let change = |version, is_per_region| {
+            let schedule = BackupSchedule {
+                url: "/backups".to_owned(),
+                every_ms: 1_000,
+                is_per_region,
+                ..BackupSchedule::default()
+            };
+            let state = state(version, Backups::default());
+            let next = apply_change(&state, Change::Schedule(schedule), 0).ok();
+            next.map(|it| (it.is_per_region, it.former_flags))
+        };
+        assert_eq!(change(9, false), Some((false, [true; 3])));
+        assert_eq!(change(9, true), None);
+        assert_eq!(change(10, true), Some((true, [false, true, true])));
+    }
+}

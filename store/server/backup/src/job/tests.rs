@@ -35,6 +35,8 @@ struct State {
     /// The regions that were released before the end of their moment.
     released: BTreeSet<u64>,
     pauses: usize,
+    /// Whether region 2 has no majority.
+    is_unavailable: bool,
 }
 
 async fn back_up(request: StartRequest, restarts: usize) -> (Arc<Stores>, Progress, Option<Error>) {
@@ -93,6 +95,26 @@ async fn only_a_request_makes_a_backup_per_region() {
         assert!(!backup.is_one_moment && !progress.is_captured);
         assert_eq!(stores.state.lock().pauses, 0);
     }
+}
+
+#[tokio::test]
+async fn an_unavailable_region_pauses_no_write_and_lets_a_partial_backup_begin() {
+    let stores = Arc::new(Stores {
+        place: Location::in_memory(),
+        state: Mutex::default(),
+    });
+    stores.state.lock().is_unavailable = true;
+    let job = Job::new(Arc::<Stores>::clone(&stores), &StartRequest::default()).await;
+    let job = job.expect("it begins");
+    let cancel = async {
+        while job.progress().waits_for.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert!(job.progress().waits_for.contains("--skip-unavailable"));
+        assert!(job.cancel_if_blocked());
+    };
+    assert_eq!(tokio::join!(job.run(), cancel).0, Err(cancelled()));
+    assert_eq!(stores.state.lock().pauses, 0);
 }
 
 fn region(id: u64) -> Region {
@@ -163,7 +185,11 @@ impl Host for Stores {
     }
 
     fn regions(&self) -> Arc<[Region]> {
-        [1, 2].map(region).into()
+        let second = Region {
+            is_unavailable: self.state.lock().is_unavailable,
+            ..region(2)
+        };
+        [region(1), second].into()
     }
 
     fn store_count(&self) -> usize {
