@@ -3,6 +3,7 @@
 mod audit;
 mod backups;
 mod bad_input;
+mod before_enable;
 mod callers;
 mod clients;
 mod connections;

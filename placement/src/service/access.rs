@@ -17,6 +17,9 @@ use crate::state::{Command, Reply};
 /// Maximum number of steps in one policy change.
 const STEPS_MAX: usize = 1024;
 
+/// The cluster version from which a policy records its removed users.
+pub(super) const REMOVED_USERS_FROM: u32 = 10;
+
 #[tonic::async_trait]
 impl Access for Service {
     async fn get_policy(
@@ -46,6 +49,8 @@ impl Access for Service {
                     .users
                     .values_mut()
                     .for_each(|user| user.secrets.fill(SecretHash::default()));
+                // No command shows these names.
+                policy.removed.clear();
                 policy.encode()
             }
         };
@@ -114,18 +119,13 @@ impl Service {
                  the new release, run `tinykv-ctl config set cluster_version {POLICY_FROM}`"
             )));
         }
-        let next = policy
+        let mut next = policy
             .with_changes(steps)
             .map_err(|it| Status::invalid_argument(it.to_string()))?;
-        let is_administrator = session
-            .name()
-            .is_some_and(|name| next.is_administrator(name));
-        if next.is_enabled && !policy.is_enabled && !is_administrator {
-            return Err(Status::failed_precondition(
-                "enabling authentication would lock this caller out: connect over TLS with the certificate or \
-                 password of an administrator",
-            ));
+        if version < REMOVED_USERS_FROM {
+            next.removed.clear();
         }
+        check_lockout(policy, &next, session)?;
         let next = Arc::new(next);
         // Return UNKNOWN, because UNAVAILABLE would make the client resend the change.
         let reply = self.execute(&Command::SetPolicy(Arc::clone(&next))).await;
@@ -137,6 +137,30 @@ impl Service {
         session.guard().adopt_policy(Arc::clone(&next)).await;
         Ok(next.revision)
     }
+}
+
+/// Refuses a change after which its caller might be unable to administer the cluster.
+fn check_lockout(policy: &Policy, next: &Policy, session: &Session) -> Result<(), Status> {
+    let is_administrator = session
+        .name()
+        .is_some_and(|name| next.is_administrator(name));
+    if next.is_enabled && !policy.is_enabled && !is_administrator {
+        return Err(Status::failed_precondition(
+            "enabling authentication would lock this caller out: connect over TLS with the certificate or \
+             password of an administrator",
+        ));
+    }
+    if let Some(name) = session.name().filter(|_| !session.is_process())
+        && policy.gives_full_access(name)
+        && !next.gives_full_access(name)
+        && !next.has_administrator()
+    {
+        return Err(Status::failed_precondition(format!(
+            "this would lock this caller out, because a user has only its grants and the cluster would \
+             have no administrator: give {name} or another user `admin --cluster`"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn session<T>(request: &Request<T>) -> Result<&Session, Status> {

@@ -1,11 +1,13 @@
 //! Checks whether a standby can be promoted, and applies its primary's users and settings (B13).
 
 use prost::Message;
+use tinykv_access::Policy;
 use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
+use super::access::REMOVED_USERS_FROM;
 use super::archive::SKIP_MS_MAX;
 use super::configuration::decode;
 use super::{Service, plans};
@@ -55,9 +57,11 @@ impl Service {
                     .to_owned()
             })),
             Some(primary) => {
-                obstacle = adoption
-                    .add_users(&own.policy(), &primary.policy(), caller)
-                    .err()
+                let mut users = Policy::clone(&primary.policy());
+                if own.cluster_version() < REMOVED_USERS_FROM {
+                    users.removed.clear();
+                }
+                obstacle = adoption.add_users(&own.policy(), &users, caller).err()
             }
             None if drops_authentication => {
                 obstacle = Some("the primary requires authentication, but its archive has no users: enable it here, or give the primary `archive start URL --with-users`".to_owned());

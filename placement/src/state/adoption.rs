@@ -130,7 +130,8 @@ impl Adoption {
 
     /// Lets the caller log in as before, and administer the cluster.
     fn keep_caller(&mut self, own: &Policy, next: &mut Policy, name: &str) {
-        if !next.is_enabled {
+        let has_secret = own.users.get(name).is_some_and(|it| !it.secrets.is_empty());
+        if !has_secret && !next.users.contains_key(name) && next.gives_full_access(name) {
             return;
         }
         let secrets = own.users.get(name).map(|it| &it.secrets);

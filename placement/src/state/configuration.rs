@@ -173,8 +173,9 @@ impl Restoration {
         }
         let is_administrator =
             |policy: &Policy| caller.is_some_and(|it| policy.is_administrator(it));
-        let must_administer =
-            self.enables_authentication || (current.is_enabled && is_administrator(current));
+        let loses_access =
+            caller.is_some_and(|it| current.gives_full_access(it) && !next.gives_full_access(it));
+        let must_administer = self.enables_authentication || loses_access;
         if must_administer && !is_administrator(&next) {
             return Err("the backup's users would lock this caller out: connect over TLS as one of its \
                 administrators, or first run `tinykv-ctl user add NAME admin --cluster` for yourself".to_owned());

@@ -6,11 +6,14 @@
 //! identity is no longer valid (P7). `rules` lists the access that each RPC
 //! and page requires. Access to keys is checked by the services.
 //!
-//! | | without an identity | user | process of the cluster |
-//! | --- | --- | --- | --- |
-//! | TLS not required, authentication disabled | everything | everything | everything |
-//! | TLS required, authentication disabled | health checks | all but the calls of processes | everything |
-//! | authentication enabled | health checks | as granted | everything |
+//! A user always has its grants and no more, a removed user nothing, and a process of the cluster
+//! everything. The other callers have:
+//!
+//! | | without an identity | certificate that names no user |
+//! | --- | --- | --- |
+//! | TLS not required, authentication disabled | everything | everything |
+//! | TLS required, authentication disabled | health checks | all but the calls of processes |
+//! | authentication enabled | health checks | health checks |
 
 mod args;
 mod audit;
@@ -116,7 +119,8 @@ impl Guard {
         self.tls.is_some()
     }
 
-    /// Returns whether no caller is restricted by grants. The Redis port may still need its password.
+    /// Returns whether a caller without an identity has full access. Users still have only their
+    /// grants, and the Redis port may need its password.
     pub fn is_open(&self) -> bool {
         !self.args.requires_tls() && !self.policy.load().is_enabled
     }

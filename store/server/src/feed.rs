@@ -149,7 +149,7 @@ impl FeedService {
 
     /// Returns the response for a caller that may not read the whole range.
     fn denial(&self, family: Family, span: &Span) -> Option<ReadFeedResponse> {
-        let session = self.session().filter(|it| !it.guard().is_open())?;
+        let session = self.session().filter(|it| it.guard().has_tls())?;
         let family = match family {
             Family::Raw => tinykv_access::Family::Raw,
             Family::Transactional => tinykv_access::Family::Transactional,

@@ -84,7 +84,14 @@ async fn each_security_misconfiguration_has_a_specific_error() {
     };
     secured.until("status names the file", told).await;
     secured.done("auth disable").await;
-    secured
-        .refused("--user reader auth enable", "would lock this caller out")
-        .await;
+    secured.done("cert issue nobody").await;
+    let nobody = "--tls-ca certs/ca.crt --tls-cert certs/nobody.crt --tls-key certs/nobody.key";
+    for (caller, sentence) in [
+        (nobody, "would lock this caller out"),
+        ("--user reader", "lacks admin"),
+    ] {
+        secured
+            .refused(&format!("{caller} auth enable"), sentence)
+            .await;
+    }
 }

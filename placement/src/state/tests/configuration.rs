@@ -72,6 +72,20 @@ fn only_an_administrator_of_the_result_enables_authentication() {
 }
 
 #[test]
+fn a_restore_does_not_restrict_its_caller_before_authentication() {
+    let saved = Policy {
+        is_enabled: false,
+        ..policy("root", &["app"])
+    };
+    let state = cluster(Policy::default());
+    let may = |caller| state.plan_restoration(Some(&saved), None, caller).is_ok();
+    assert_eq!(
+        [None, Some("app"), Some("root"), Some("other")].map(may),
+        [true, false, true, true]
+    );
+}
+
+#[test]
 fn settings_that_do_not_fit_are_refused_before_any_change() {
     let mut saved = State::default();
     saved.settings.isolation_level = Level::parse("rack");

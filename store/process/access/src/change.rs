@@ -57,9 +57,9 @@ pub enum Change {
     AddSecret(String, SecretHash),
     /// Removes all of a user's secrets except the newest.
     DropOldSecret(String),
-    /// Starts enforcing grants.
+    /// Refuses all callers that are not users or processes.
     Enable,
-    /// Stops enforcing grants.
+    /// Gives full access to certificates that name no user.
     Disable,
 }
 
@@ -134,9 +134,11 @@ impl Policy {
         let mut next = self.clone();
         next.revision += 1;
         steps.iter().try_for_each(|step| next.apply(step))?;
-        if next.is_enabled && !next.users.keys().any(|name| next.is_administrator(name)) {
+        if next.is_enabled && !next.has_administrator() {
             return Err(Refusal::NoAdministrator);
         }
+        next.removed
+            .retain(|name| !next.is_enabled && !next.users.contains_key(name));
         if next.encode().len() > POLICY_BYTES_MAX {
             Err(Refusal::TooLarge)
         } else {
@@ -161,7 +163,10 @@ impl Policy {
             Change::Remove(holder) if self.grants(holder).is_err() => {
                 return Err(Refusal::Unknown(holder.clone()));
             }
-            Change::Remove(Grantee::User(name)) => drop(self.users.remove(name)),
+            Change::Remove(Grantee::User(name)) => {
+                self.users.remove(name);
+                self.removed.insert(name.clone());
+            }
             Change::Remove(Grantee::Role(name)) => {
                 self.roles.remove(name);
                 for user in self.users.values_mut() {

@@ -14,12 +14,16 @@ use crate::{Family, Grant, Level, SecretHash};
 pub struct Policy {
     /// The revision number, incremented by each change.
     pub revision: u64,
-    /// Whether grants are enforced.
+    /// Whether every caller must be a user. Users have only their grants in either case.
     pub is_enabled: bool,
     /// The users, keyed by name.
     pub users: BTreeMap<String, User>,
     /// The roles, keyed by name. A role is a set of grants that several users share.
     pub roles: BTreeMap<String, Vec<Grant>>,
+    /// The users that were removed while authentication was disabled. Their certificates would
+    /// otherwise name no user, and so gain full access. Empty while authentication is enabled.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed: BTreeSet<String>,
 }
 
 /// The account of a person or a program.
@@ -53,6 +57,17 @@ impl Policy {
     pub fn is_administrator(&self, name: &str) -> bool {
         self.rights(name)
             .is_some_and(|it| it.includes(&Grant::EVERYTHING))
+    }
+
+    /// Returns whether a certificate of this name has full access, by a grant or for lack of a user.
+    pub fn gives_full_access(&self, name: &str) -> bool {
+        let is_known = self.users.contains_key(name) || self.removed.contains(name);
+        self.is_administrator(name) || !(self.is_enabled || is_known)
+    }
+
+    /// Returns whether any user is a cluster administrator.
+    pub fn has_administrator(&self) -> bool {
+        self.users.keys().any(|name| self.is_administrator(name))
     }
 
     /// Encodes the policy in its stored form.

@@ -153,3 +153,19 @@ fn failed_logins_throttle_the_user_and_address_except_for_known_clients() {
     assert!(throttle.delay("bo", other, now).is_zero());
     assert!(throttle.delay("ada", guesser, second).is_zero());
 }
+
+#[test]
+fn only_a_name_that_was_never_a_user_has_full_access_before_authentication() {
+    let added = with_ada(&[]).expect("a user");
+    let removed = with_ada(&[Change::Remove(ada())]).expect("removed");
+    for policy in [&added, &removed] {
+        assert!(policy.gives_full_access("bob") && !policy.gives_full_access("ada"));
+    }
+    let again = [Change::Add(ada()), Change::Grant(ada(), Grant::EVERYTHING)];
+    let again = removed.with_changes(&again).expect("added");
+    assert!(again.gives_full_access("ada"));
+    // Release 0.1.5 refuses a policy with this field.
+    assert!(!String::from_utf8_lossy(&again.encode()).contains("removed"));
+    let enabled = again.with_changes(&[Change::Enable]).expect("enabled");
+    assert!(!enabled.gives_full_access("bob"));
+}

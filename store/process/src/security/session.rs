@@ -115,11 +115,11 @@ impl Session {
 
     /// Rejects all callers except stores and placement members.
     pub fn check_process(&self) -> Result<(), Denial> {
-        if self.is_process() || self.guard.is_open() {
+        let is_unrestricted = self.rights(&self.guard.policy.load())?.is_none();
+        if self.is_process() || is_unrestricted && self.guard.is_open() {
             Ok(())
         } else {
-            self.check_authenticated()
-                .and(Err(Denial::NotClusterProcess))
+            Err(Denial::NotClusterProcess)
         }
     }
 
@@ -221,18 +221,21 @@ impl Session {
                 .get(name)
                 .is_some_and(|it| it.secrets.contains(secret))
         };
+        let is_open = !policy.is_enabled && !self.guard.args.requires_tls();
         match &self.caller {
             Caller::PasswordRequired => Err(Denial::NoIdentity),
-            _ if !policy.is_enabled && !self.guard.args.requires_tls() => Ok(None),
             Caller::Process(_) => Ok(None),
+            // Without certificates there are no users, and a login is that of the Redis port.
+            _ if is_open && !self.guard.has_tls() => Ok(None),
+            Caller::Unencrypted | Caller::Anonymous if is_open => Ok(None),
             Caller::Unencrypted => Err(Denial::Unencrypted),
             Caller::Anonymous => Err(Denial::NoIdentity),
             Caller::LoggedIn(name, secret) if !has(name, secret) => Err(Denial::WrongSecret),
-            _ if !policy.is_enabled => Ok(None),
-            Caller::Certified(name) | Caller::LoggedIn(name, _) => policy
-                .rights(name)
-                .map(Some)
-                .ok_or_else(|| Denial::UnknownUser(name.to_string())),
+            Caller::Certified(name) | Caller::LoggedIn(name, _) => match policy.rights(name) {
+                Some(rights) => Ok(Some(rights)),
+                None if policy.gives_full_access(name) => Ok(None),
+                None => Err(Denial::UnknownUser(name.to_string())),
+            },
         }
     }
 }

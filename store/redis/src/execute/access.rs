@@ -56,7 +56,7 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
     let all_like =
         |level, keyspace, pattern: Option<&Bytes>| check_pattern(level, keyspace, pattern, caller);
     match call {
-        _ if caller.guard().is_open() => Ok(()),
+        _ if !caller.guard().has_tls() => Ok(()),
         Call::Job(job) => check_job(job, caller),
         Call::Scan(page) => all_like(Read, page.keyspace, page.pattern.as_ref()),
         Call::Keys(keyspace, pattern) => all_like(Read, *keyspace, Some(pattern)),

@@ -137,7 +137,7 @@ impl Rules {
 fn users(guard: &Guard) -> BTreeMap<String, Rules> {
     let policy = guard.policy();
     let mut users = BTreeMap::from_iter(policy.users.keys().map(|name| {
-        let rights = policy.rights(name).filter(|_| policy.is_enabled);
+        let rights = policy.rights(name).filter(|_| guard.has_tls());
         (
             name.clone(),
             rights.map_or_else(|| Rules::unrestricted(&["on"]), Rules::granted),

@@ -27,7 +27,7 @@ pub trait Authorize {
 impl Calls {
     pub(crate) fn authorize<G: Authorize>(&self, request: &G) -> Result<(), Denial> {
         match &self.session {
-            Some(session) if !session.guard().is_open() => request
+            Some(session) if session.guard().has_tls() => request
                 .check(session)
                 .map_err(|denial| session.record_denial(G::NAME, denial)),
             _ => Ok(()),

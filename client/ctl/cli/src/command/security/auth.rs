@@ -21,11 +21,11 @@ const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AuthCommand {
-    /// Enforce grants. All processes need certificates, and you must be an administrator
+    /// Refuse every caller that is not a user. All processes need certificates, and you must be an administrator
     Enable,
-    /// Stop enforcing grants; users and roles are kept
+    /// Give full access to certificates that name no user; users keep only their grants
     Disable,
-    /// Show whether grants are enforced
+    /// Show whether every caller must be a user
     Status,
 }
 

@@ -16,7 +16,8 @@ use super::grant::{GrantArgs, GrantRow, incomplete_grant_error};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum UserCommand {
-    /// Add a user, who authenticates with a certificate of the same name, a password or a token
+    /// Add a user, who authenticates with a certificate of the same name, a password or a token.
+    /// It has only its grants, also before `auth enable`
     Add {
         #[command(flatten)]
         rights: UserGrant,
