@@ -279,6 +279,11 @@ function connect() {
   });
   events.onerror = reconnect;
   on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader", "placement-has-no-leader"));
+  on("denied", (reason) => {
+    clearTimeout(silence);
+    events.close();
+    showOutage(`Access has ended: ${reason}`);
+  });
   on("message", (state) => {
     const known = samples.at(-1)?.at_ms ?? 0;
     samples = [...samples, ...state.samples.filter((it) => it.at_ms > known)].slice(-3_600_000 / SAMPLE_MS);

@@ -8,14 +8,16 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::Query;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use tinykv_access::Grant;
+use tinykv_process::security::Session;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::placement_server::Placement;
 use tinykv_proto::placement::{DashboardRequest, DashboardResponse};
@@ -89,7 +91,11 @@ pub(super) fn router(leader: LeaderProxy) -> Router {
         )
         .route(
             "/dashboard/events",
-            get(move |uri: Uri| async move { serve_events(leader, places, &uri) }),
+            get(
+                move |Extension(session): Extension<Session>, uri: Uri| async move {
+                    serve_events(leader, places, session, &uri)
+                },
+            ),
         );
     FILES
         .map(|(name, kind, contents)| (name, kind, Bytes::from(contents)))
@@ -112,7 +118,12 @@ fn troubleshooting_page() -> String {
         .replace("<!-- docs/troubleshooting.md -->", &body)
 }
 
-fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, uri: &Uri) -> Response {
+fn serve_events(
+    leader: LeaderProxy,
+    places: Arc<Semaphore>,
+    session: Session,
+    uri: &Uri,
+) -> Response {
     let query = Query::<EventsQuery>::try_from_uri(uri).ok();
     let Some(Query(query)) =
         query.filter(|it| it.map.is_empty() || serde_json::from_str::<MapQuery>(&it.map).is_ok())
@@ -138,9 +149,21 @@ fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, uri: &Uri) -> Respo
         pause: Duration::ZERO,
         _permit: _place,
     };
-    let events = stream::unfold(page, async |mut page| {
-        Some((Ok::<_, Infallible>(page.next().await), page))
+    // The stream's last event tells the page why it has ended.
+    let events = stream::unfold(Some((page, session)), async |open| {
+        let (mut page, session) = open?;
+        let event = tokio::select! {
+            biased;
+            denial = session.await_denial(|it| it.check_grant(&Grant::EVERYTHING)) => {
+                let reason = session.record_denial("/dashboard/events", denial).to_string();
+                let data = serde_json::Value::from(reason).to_string();
+                return Some((Event::default().event("denied").data(data), None));
+            }
+            event = page.next() => event,
+        };
+        Some((event, Some((page, session))))
     });
+    let events = events.map(Ok::<_, Infallible>);
     Sse::new(events.take_until(async move { stop.requested().await })).into_response()
 }
 

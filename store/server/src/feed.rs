@@ -24,6 +24,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tinykv_access::Level;
@@ -35,7 +36,7 @@ use tinykv_keys::KeyView;
 use tinykv_keys::cluster_version::FEEDS_FROM;
 use tinykv_machine::journal::retention::{Limits, Retention};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_process::security::Session;
+use tinykv_process::security::{Denial, Session};
 use tinykv_proto::feed::ending::Reason;
 use tinykv_proto::feed::{self as pb, ReadFeedRequest, ReadFeedResponse};
 use tinykv_proto::kvrpcpb::Context;
@@ -132,7 +133,16 @@ impl FeedService {
         if let Some(denial) = self.denial(family, &span) {
             return Ok(denial);
         }
-        let mut response = match self.serve(to, family, read).await {
+        // A read may wait for long, and ends with its grant. The box keeps this future small.
+        let denied = self
+            .restricted_session()
+            .map(|it| Box::pin(it.await_denial(|it| check_grant(it, family, &span))));
+        let served = tokio::select! {
+            biased;
+            served = self.serve(to, family, read) => served,
+            Some(denial) = OptionFuture::from(denied) => return Ok(self.refuse(denial)),
+        };
+        let mut response = match served {
             Err(ServeError::Region(error)) if error == RegionError::CLOSED => {
                 return Ok(end_response(Reason::Closed, CLOSED_REASON.to_owned()));
             }
@@ -149,18 +159,22 @@ impl FeedService {
 
     /// Returns the response for a caller that may not read the whole range.
     fn denial(&self, family: Family, span: &Span) -> Option<ReadFeedResponse> {
-        let session = self.session().filter(|it| it.guard().has_tls())?;
-        let family = match family {
-            Family::Raw => tinykv_access::Family::Raw,
-            Family::Transactional => tinykv_access::Family::Transactional,
-        };
-        let checked = if planted(Mutant::FirstKeyGranted) {
-            session.check_keys(Level::Read, family, [&span.start])
-        } else {
-            session.check_range(Level::Read, family, &span.start, &span.end)
-        };
-        let denial = session.record_denial(ReadFeedRequest::NAME, checked.err()?);
-        Some(end_response(Reason::Denied, denial.to_string()))
+        let denial = check_grant(self.restricted_session()?, family, span).err()?;
+        Some(self.refuse(denial))
+    }
+
+    /// Returns the caller, unless this store has no users.
+    fn restricted_session(&self) -> Option<&Session> {
+        self.session().filter(|it| it.guard().has_tls())
+    }
+
+    /// Records a denial, and returns the response that ends the watch.
+    fn refuse(&self, denial: Denial) -> ReadFeedResponse {
+        let response = end_response(Reason::Denied, denial.to_string());
+        if let Some(session) = self.session() {
+            session.record_denial(ReadFeedRequest::NAME, denial);
+        }
+        response
     }
 
     async fn serve(
@@ -275,6 +289,18 @@ impl Deref for FeedService {
 
     fn deref(&self) -> &Calls {
         &self.mvcc
+    }
+}
+
+fn check_grant(session: &Session, family: Family, span: &Span) -> Result<(), Denial> {
+    let family = match family {
+        Family::Raw => tinykv_access::Family::Raw,
+        Family::Transactional => tinykv_access::Family::Transactional,
+    };
+    if planted(Mutant::FirstKeyGranted) {
+        session.check_keys(Level::Read, family, [&span.start])
+    } else {
+        session.check_range(Level::Read, family, &span.start, &span.end)
     }
 }
 

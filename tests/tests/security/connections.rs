@@ -1,13 +1,17 @@
-//! A connection ends once its identity is no longer valid, and only then (P7).
+//! A connection ends once its identity is no longer valid, and only then. A stream ends with
+//! its grant (P7).
 
 use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::Credentials;
 use tinykv_cluster::Node;
+use tinykv_proto::store::WatchRequest;
+use tinykv_proto::store::changes_client::ChangesClient;
 use tinykv_tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
+use tonic::transport::Endpoint;
 
 use super::{PASSWORD, PATIENCE, Secured};
 
@@ -45,8 +49,13 @@ impl Held {
 
     async fn assert_open(&mut self) {
         self.send(&self.request.clone()).await;
+        self.receive(self.answer).await;
+    }
+
+    /// Reads until `text` has arrived.
+    async fn receive(&mut self, text: &str) {
         let mut read = Vec::new();
-        while !read.ends_with(self.answer.as_bytes()) {
+        while !String::from_utf8_lossy(&read).contains(text) {
             let count = timeout(PATIENCE, self.stream.read_buf(&mut read)).await;
             assert_matches!(count, Ok(Ok(1..)), "{}: {count:?}", self.request);
         }
@@ -89,6 +98,7 @@ impl Secured {
 #[tokio::test]
 async fn a_removed_user_or_secret_loses_its_connections_and_a_kept_one_does_not() {
     let secured = Secured::running().await;
+    idle_streams_end_with_their_grant(&secured).await;
     let mut removed = secured.hold("other", Some(PASSWORD)).await;
     removed.extend(secured.hold("writer", None).await);
     for waiting in ["blpop b/list 0", "subscribe b/channel", "multi"] {
@@ -119,4 +129,46 @@ async fn a_removed_user_or_secret_loses_its_connections_and_a_kept_one_does_not(
     for connection in &mut bystanders {
         connection.assert_open().await;
     }
+}
+
+async fn idle_streams_end_with_their_grant(secured: &Secured) {
+    secured.done("user add lead admin --cluster").await;
+    secured.done("cert issue lead").await;
+    let lead = secured.certificate("lead");
+    let open = async |address: &str, request: &str, answer| {
+        let mut held = Held {
+            stream: lead.open(address).await.expect("connected"),
+            request: request.to_owned(),
+            answer,
+        };
+        held.assert_open().await;
+        held
+    };
+    let (member, redis) = (&secured.cluster.placements()[0], &secured.cluster.resp()[0]);
+    let mut dashboard = open(member, "GET /dashboard/events HTTP/1.0\r\n\r\n", "data:").await;
+    let subscriber = open(redis, "subscribe a/c\r\n", ":1\r\n").await;
+    let monitor = open(redis, "monitor\r\n", "+OK").await;
+    let mut cache = open(redis, "hello 3\r\nclient tracking on bcast\r\n", "+OK").await;
+    let store = Endpoint::from_shared(format!("http://{}", secured.cluster.stores()[0]));
+    let mut client = ChangesClient::new(lead.connect_lazy(&store.expect("an address")));
+    let range = WatchRequest {
+        start_key: "a/".into(),
+        end_key: "a0".into(),
+    };
+    let mut watch = client.watch(range).await.expect("granted").into_inner();
+    let mut blocked = open(redis, "ping\r\nblpop a/list 0\r\n", "+PONG").await;
+
+    secured.done("user revoke lead admin --cluster").await;
+    dashboard.receive("event: denied").await;
+    for stream in [dashboard, subscriber, monitor] {
+        stream.assert_closed().await;
+    }
+    cache.receive("invalidate\r\n_\r\n").await;
+    let ending = async {
+        while watch.message().await?.is_some() {}
+        Ok::<(), tonic::Status>(())
+    };
+    let ended = timeout(CLOSE_TIME_MAX, ending).await.expect("it ends");
+    assert_matches!(ended, Err(status) if status.code() == tonic::Code::PermissionDenied);
+    blocked.receive("-NOPERM").await;
 }

@@ -2,9 +2,11 @@
 
 use std::assert_matches;
 use std::error::Error;
+use std::time::Duration;
 
 use tinykv_client::watch::{Watch, WatchError, Watcher};
 use tinykv_client::{TransactionClient, TransactionOptions};
+use tokio::time::timeout;
 
 use super::callers::page;
 use super::{PATIENCE, Secured};
@@ -44,9 +46,11 @@ async fn a_feed_needs_a_grant_on_its_whole_range_for_every_page() -> Result<(), 
         };
         secured.until("the read waits", is_waiting).await;
         secured.done("user revoke reader read --prefix a/").await;
-        admin.put("a/1", "revoked").await
     };
-    tokio::join!(revoke, assert_denied(Ok(watcher))).0?;
+    // Without a write, a read waits for 30 s.
+    let ended = timeout(Duration::from_secs(20), assert_denied(Ok(watcher)));
+    tokio::join!(revoke, ended).1?;
+    admin.put("a/1", "revoked").await?;
 
     secured.done("user grant reader read --prefix a/").await;
     receive(&mut reader.resume(&position).await?, &["a/1=revoked"]).await?;

@@ -179,6 +179,18 @@ impl Session {
             .map(|rights| [of(rights, Level::Read), of(rights, Level::Write)]))
     }
 
+    /// Waits until `check` fails, and returns its denial. It runs at once, and after each change of the
+    /// policy. A stream ends with this future, because it may stay idle for ever (P7).
+    pub async fn await_denial(&self, check: impl Fn(&Session) -> Result<(), Denial>) -> Denial {
+        let mut changes = self.guard.policy_changes();
+        loop {
+            if let Err(denial) = check(self) {
+                return denial;
+            }
+            changes.changed().await.expect("the guard has the sender");
+        }
+    }
+
     /// Counts a denial and writes it to the audit log.
     pub fn record_denial(&self, action: &str, denial: Denial) -> Denial {
         self.guard

@@ -25,7 +25,7 @@ pub(crate) enum Inbox {
 }
 
 impl Invalidation {
-    pub(super) const ALL: Invalidation = Invalidation {
+    pub(crate) const ALL: Invalidation = Invalidation {
         keys: Vec::new(),
         bytes: 0,
         is_total: true,

@@ -40,6 +40,7 @@ impl Connection<'_> {
             self.link.closing.request();
         }
         self.check_identity();
+        self.check_tracked_grants();
         true
     }
 

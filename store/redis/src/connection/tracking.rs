@@ -3,8 +3,9 @@
 //! An invalidation follows the replies of all commands that were parsed before it. Otherwise a client could
 //! cache a reply whose key is no longer tracked.
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use tinykv_access::{Family, Level};
+use tinykv_process::security::Session;
 use tinykv_types::reply::{Protocol, put_number};
 
 use super::Connection;
@@ -21,6 +22,8 @@ pub(super) struct Unsent {
     pub(super) are_possible: bool,
     /// The keys that follow the replies before this number.
     next: Option<(SequenceNumber, Invalidation)>,
+    /// The prefixes that the caller could read at the last check, or `None` while tracking is off.
+    readable: Option<Vec<Bytes>>,
 }
 
 impl Connection<'_> {
@@ -28,8 +31,12 @@ impl Connection<'_> {
     pub(super) fn track_reads(&mut self, name: &str, action: &Action) {
         let is_queueing = self.session.is_queueing();
         let Some(options) = &mut self.session.tracking else {
+            self.invalidations.readable = None;
             return;
         };
+        self.invalidations
+            .readable
+            .get_or_insert_with(|| readable_prefixes(&self.caller));
         if let Action::Call(call) = action
             && options.tracks_reads()
             && access::check(call, &self.caller).is_ok()
@@ -38,6 +45,21 @@ impl Connection<'_> {
             tracking.track(self.client.id, &call.cacheable_keys());
         }
         options.has_exception &= is_queueing || name == "client";
+    }
+
+    /// Empties the client's cache if the caller has lost a grant. It hears no more of those keys, and
+    /// would otherwise serve their old values for ever.
+    pub(super) fn check_tracked_grants(&mut self) {
+        if let Some(before) = &mut self.invalidations.readable
+            && self.caller.guard().has_tls()
+        {
+            let now = readable_prefixes(&self.caller);
+            let is_kept = |prefix: &Bytes| now.iter().any(|it| prefix.starts_with(it));
+            if !before.iter().all(is_kept) {
+                self.client.invalidate(Inbox::Own, Invalidation::ALL);
+            }
+            *before = now;
+        }
     }
 
     /// Moves the invalidations that are due to the output.
@@ -76,7 +98,7 @@ impl Connection<'_> {
         let Some(options) = &self.session.tracking else {
             return;
         };
-        if !options.prefixes.is_empty() {
+        if self.caller.guard().has_tls() {
             invalidation.keys.retain(|key| {
                 self.caller
                     .check_keys(Level::Read, Family::Raw, [key])
@@ -96,5 +118,13 @@ impl Connection<'_> {
             (None, Protocol::Resp3) => invalidation.encode(self.protocol, &mut self.out),
             (_, Protocol::Resp2) => {}
         }
+    }
+}
+
+fn readable_prefixes(caller: &Session) -> Vec<Bytes> {
+    match caller.raw_prefixes() {
+        Ok(Some([readable, _])) => readable,
+        Ok(None) => vec![Bytes::new()],
+        Err(_) => Vec::new(),
     }
 }

@@ -164,12 +164,9 @@ impl Changes for Feed {
             start: Space::Plain.lower_bound(&start_key),
             end: Space::Plain.upper_bound(&end_key),
         };
-        let authorize = move || {
-            session
-                .check_range(Level::Read, Family::Raw, &start_key, &end_key)
-                .map_err(|it| session.record_denial("watch", it))
-        };
-        authorize()?;
+        let check =
+            move |it: &Session| it.check_range(Level::Read, Family::Raw, &start_key, &end_key);
+        check(&session).map_err(|it| session.record_denial("watch", it))?;
         if self.context.cluster.role.is_closed() {
             return Err(Status::failed_precondition(CLOSED_REASON));
         }
@@ -215,15 +212,18 @@ impl Changes for Feed {
                 () = cluster.role.await_closed(true) => {}
             }
         };
+        // An idle stream ends with its grant too.
+        let (caller, same_check) = (session.clone(), check.clone());
+        let denied = async move { caller.await_denial(same_check).await };
         let answers = stream::iter([positions])
-            .chain(later)
-            .map(move |entries| {
-                let _held_while_open = &whole_strings;
-                authorize()
-                    .map(|()| WatchResponse { entries })
-                    .map_err(Status::from)
-            })
+            .chain(later.take_until(denied))
+            .map(|entries| Ok(WatchResponse { entries }))
             .chain(stream::iter([Err(behind)]))
+            .map(move |answer| {
+                let _held_while_open = &whole_strings;
+                check(&session).map_err(|it| session.record_denial("watch", it))?;
+                answer
+            })
             .take_until(end);
         Ok(Response::new(Box::pin(answers)))
     }
