@@ -7,10 +7,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The organizational unit (`OU`) that marks the certificate of a store or a placement member.
 pub const PROCESS_UNIT: &str = "tinykv-process";
 
-/// The encoded object identifiers 2.5.4.3, 2.5.4.11 and 2.5.29.17.
+/// The encoded object identifiers 2.5.4.3, 2.5.4.11, 2.5.29.17, 2.5.29.37 and 1.3.6.1.5.5.7.3.1.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATIONAL_UNIT: &[u8] = &[0x55, 4, 11];
 const SUBJECT_ALTERNATIVE_NAME: &[u8] = &[0x55, 29, 17];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 29, 37];
+const SERVER_AUTHENTICATION: &[u8] = &[0x2B, 6, 1, 5, 5, 7, 3, 1];
 
 /// The first bytes of the DER elements that this module reads.
 mod tag {
@@ -93,6 +95,16 @@ pub(crate) fn hosts(der: &[u8]) -> Option<Vec<String>> {
     };
     let names = Fields::parse(der)?.alternative_names()?;
     Some(names.into_iter().filter_map(host).collect())
+}
+
+/// Returns whether a server may present a certificate in DER.
+pub(crate) fn allows_servers(der: &[u8]) -> Option<bool> {
+    let fields = Fields::parse(der)?;
+    let Some(usages) = values(&fields.extensions, EXTENDED_KEY_USAGE).next() else {
+        return Some(true);
+    };
+    let usages = usages.only_item(tag::OCTET_STRING)?.items(tag::SEQUENCE)?;
+    Some(usages.iter().any(|it| it.contents == SERVER_AUTHENTICATION))
 }
 
 impl<'a> Fields<'a> {

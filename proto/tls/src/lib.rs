@@ -33,7 +33,7 @@ pub use channel::Channel;
 pub use credentials::Credentials;
 pub use dial::limit_unsent;
 pub use error::TlsError;
-pub use material::{hosts, read_private, shown_private_path};
+pub use material::{certificate_with_served_hosts, hosts, read_private, shown_private_path};
 pub use recipient::Recipient;
 pub use relay::{RELAY_MARK, RelayGroup, serve_relay};
 pub use timeouts::Timeouts;

@@ -148,6 +148,17 @@ pub fn hosts(pem: &[u8]) -> Option<Vec<String>> {
     crate::certificate::hosts(&CertificateDer::from_pem_slice(pem).ok()?)
 }
 
+/// Returns the first certificate in a PEM file, and the hosts for which a server may present it.
+pub fn certificate_with_served_hosts(pem: &[u8]) -> Option<(Certificate, Vec<String>)> {
+    let der = CertificateDer::from_pem_slice(pem).ok()?;
+    let hosts = if crate::certificate::allows_servers(&der)? {
+        crate::certificate::hosts(&der)?
+    } else {
+        Vec::new()
+    };
+    Some((Certificate::parse(&der)?, hosts))
+}
+
 /// Reads a file with a key or a secret.
 ///
 /// # Errors

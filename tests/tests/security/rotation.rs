@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use tinykv_client::Credentials;
 use tinykv_cluster::exact::ExactLoad;
 
@@ -134,6 +136,7 @@ async fn a_renewal_cannot_lock_clients_out() {
             "a user's certificate",
         )
         .await;
+    renewals_keep_the_rights_of_external_certificates(&secured).await;
 
     // A process would not start with these files.
     for kind in ["crt", "key"] {
@@ -149,4 +152,39 @@ async fn a_renewal_cannot_lock_clients_out() {
     };
     secured.until("the refusal in the status", is_refused).await;
     secured.done("put a/renewed 1").await;
+}
+
+async fn renewals_keep_the_rights_of_external_certificates(secured: &Secured) {
+    let key = |name| KeyPair::from_pem(&secured.text(name)).expect("a key");
+    let issuer = Issuer::from_ca_cert_pem(&secured.text("certs/ca.crt"), key("certs/ca.key"));
+    let issuer = issuer.expect("the authority");
+    let sign = |name: &str, usages| {
+        let mut params = CertificateParams::new(["app.example".to_owned()]).expect("a host");
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.extended_key_usages = usages;
+        let signed = params.signed_by(&key("certs/writer.key"), &issuer);
+        let pem = signed.expect("signed").pem();
+        std::fs::write(secured.file("certs/writer.crt"), pem).expect("written");
+    };
+    for (usages, hosts) in [
+        (vec![ClientAuth], &[][..]),
+        (vec![ClientAuth, ServerAuth], &["app.example"]),
+        (vec![], &["app.example"]),
+    ] {
+        sign("writer", usages);
+        let renewal = "cert issue writer --replace";
+        secured
+            .refused(&format!("{renewal} --host a"), "a user's certificate")
+            .await;
+        secured.done(renewal).await;
+        let renewed = tinykv_tls::hosts(secured.text("certs/writer.crt").as_bytes());
+        assert_eq!(renewed.expect("a certificate"), hosts);
+        let writer = secured.client(secured.certificate("writer"));
+        writer.put("a/1", "own").await.expect("granted");
+        writer.get("b/1").await.expect_err("not granted");
+    }
+    sign("reader", vec![ClientAuth]);
+    secured
+        .refused("cert issue writer --replace", "identifies \"reader\"")
+        .await;
 }

@@ -34,6 +34,18 @@ const PEM_END: &str = "-----END CERTIFICATE-----";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Authority<'a>(pub(crate) &'a Path);
 
+/// The kind of identity that a certificate proves.
+#[derive(Debug)]
+pub(crate) enum Holder {
+    /// The user of the certificate's name.
+    User,
+    /// A name that may also serve on these hosts, as an externally issued certificate may. It is a
+    /// user, unless `--tls-process-names` lists it.
+    Server { hosts: Vec<String> },
+    /// A store or a placement member on these hosts, with full access.
+    Process { hosts: Vec<String> },
+}
+
 impl Authority<'_> {
     pub(crate) fn certificate(self, name: &str) -> PathBuf {
         self.0.join(format!("{name}.crt"))
@@ -73,17 +85,23 @@ impl Authority<'_> {
         )
     }
 
-    /// Issues a user certificate, or a process certificate if `hosts` is not empty.
-    pub(crate) fn issue(self, name: &str, hosts: &[String], days: u16) -> Result<(), Failure> {
+    /// Issues the certificate and key of `name`.
+    pub(crate) fn issue(self, name: &str, holder: &Holder, days: u16) -> Result<(), Failure> {
+        let hosts = match holder {
+            Holder::User => &[][..],
+            Holder::Server { hosts } | Holder::Process { hosts } => hosts,
+        };
         let mut params = certificate_params(name, hosts, days)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if !hosts.is_empty() {
+        if matches!(holder, Holder::Process { .. }) {
             params
                 .distinguished_name
                 .push(DnType::OrganizationalUnitName, PROCESS_UNIT);
+        }
+        if !hosts.is_empty() {
             params
                 .extended_key_usages
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
@@ -102,25 +120,31 @@ impl Authority<'_> {
         self.tls(name).map(drop)
     }
 
-    /// Returns the hosts for the certificate that replaces `name`: `given`, or the current
-    /// certificate's hosts if `given` is empty.
-    pub(crate) fn renewed_hosts(
-        self,
-        name: &str,
-        given: Vec<String>,
-    ) -> Result<Vec<String>, Failure> {
+    /// Returns the holder of the certificate that replaces `name`. It has no right that the present
+    /// certificate lacks, except that a process moves to the `given` hosts, if there are any.
+    pub(crate) fn renewed_holder(self, name: &str, given: Vec<String>) -> Result<Holder, Failure> {
         let path = self.certificate(name);
         let present = std::fs::read(&path)
             .ok()
-            .and_then(|pem| tinykv_tls::hosts(&pem));
+            .and_then(|pem| tinykv_tls::certificate_with_served_hosts(&pem));
+        let path = path.display();
         match present {
-            Some(present) if given.is_empty() => Ok(present),
-            Some(present) if present.is_empty() => Err(Failure::Refused(format!(
-                "{} is a user's certificate, and --host would give it the rights of a process: leave \
-                 --host out, or choose another name",
-                path.display()
+            None if given.is_empty() => Ok(Holder::User),
+            None => Ok(Holder::Process { hosts: given }),
+            Some((present, hosts)) if present.is_process => Ok(Holder::Process {
+                hosts: if given.is_empty() { hosts } else { given },
+            }),
+            Some((present, _)) if present.name != name => Err(Failure::Refused(format!(
+                "{path} identifies {:?}, and its renewal would have the rights of {name:?}: name the \
+                 files after their user, or remove them first",
+                present.name
             ))),
-            _ => Ok(given),
+            Some(_) if !given.is_empty() => Err(Failure::Refused(format!(
+                "{path} is a user's certificate, and --host would give it the rights of a process: leave \
+                 --host out, or choose another name"
+            ))),
+            Some((_, hosts)) if hosts.is_empty() => Ok(Holder::User),
+            Some((_, hosts)) => Ok(Holder::Server { hosts }),
         }
     }
 

@@ -6,7 +6,7 @@ use tinykv_client::Credentials;
 use tinykv_console::failure::Failure;
 
 use super::layout::ProcessConfig;
-use crate::authority::{ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
+use crate::authority::{ADMIN, Authority, CA, CERTIFICATE_DAYS, Holder, PROCESS};
 
 /// The flags that pass the CA certificate, the certificate and the key to TinyKV's programs.
 pub(super) const FLAGS: [&str; 3] = ["--tls-ca", "--tls-cert", "--tls-key"];
@@ -31,10 +31,12 @@ impl Certificates {
         }
         authority.issue(
             PROCESS,
-            &["127.0.0.1", "localhost"].map(str::to_owned),
+            &Holder::Process {
+                hosts: ["127.0.0.1", "localhost"].map(str::to_owned).into(),
+            },
             CERTIFICATE_DAYS,
         )?;
-        authority.issue(ADMIN, &[], CERTIFICATE_DAYS)?;
+        authority.issue(ADMIN, &Holder::User, CERTIFICATE_DAYS)?;
         let certificates = Certificates {
             process: Credentials::certificate(authority.tls(PROCESS)?),
             dir,

@@ -6,7 +6,7 @@ use serde_json::json;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 
-use crate::authority::{self, ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
+use crate::authority::{self, ADMIN, Authority, CA, CERTIFICATE_DAYS, Holder, PROCESS};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Cert {
@@ -38,7 +38,7 @@ enum CertCommand {
         /// Validity period in days
         #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
-        /// Replace existing files; the hosts are kept unless --host is given
+        /// Renew existing files, with the same rights; a process keeps its hosts unless --host is given
         #[arg(long)]
         replace: bool,
     },
@@ -74,8 +74,8 @@ impl Cert {
                 })?;
                 authority.create("")?;
                 if !host.is_empty() {
-                    authority.issue(PROCESS, &host, CERTIFICATE_DAYS)?;
-                    authority.issue(ADMIN, &[], CERTIFICATE_DAYS)?;
+                    authority.issue(PROCESS, &Holder::Process { hosts: host }, CERTIFICATE_DAYS)?;
+                    authority.issue(ADMIN, &Holder::User, CERTIFICATE_DAYS)?;
                 }
                 (
                     names.iter().flat_map(|name| files(name)).collect(),
@@ -91,16 +91,16 @@ impl Cert {
                 if !replace {
                     absent(&name, "give --replace to renew it")?;
                 }
-                let host = authority.renewed_hosts(&name, host)?;
-                authority.issue(&name, &host, days)?;
-                if host.is_empty() {
-                    (files(&name), "it identifies the user of that name")
-                } else {
-                    (
-                        files(&name),
-                        "it may do everything, so give it to stores and placement members only",
-                    )
-                }
+                let holder = authority.renewed_holder(&name, host)?;
+                authority.issue(&name, &holder, days)?;
+                let advice = match holder {
+                    Holder::User => "it identifies the user of that name",
+                    Holder::Server { .. } => "it keeps its name and hosts, and so its rights",
+                    Holder::Process { .. } => {
+                        "it may do everything, so give it to stores and placement members only"
+                    }
+                };
+                (files(&name), advice)
             }
             CertCommand::Rotate => {
                 authority.create(&authority.trusted_pem()?)?;
