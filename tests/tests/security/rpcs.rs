@@ -158,7 +158,7 @@ pub(super) fn table() -> Vec<Row> {
         Writer KvBatchRollback pb::BatchRollbackRequest { keys: [KEY] }
         Writer KvTxnHeartBeat pb::TxnHeartBeatRequest { primary_lock: KEY }
         Writer KvCheckSecondaryLocks pb::CheckSecondaryLocksRequest { keys: [KEY] }
-        Writer KvDeleteRange pb::DeleteRangeRequest { start_key: "a/", end_key: "a0" }
+        Administrator KvDeleteRange pb::DeleteRangeRequest { start_key: "a/", end_key: "a0" }
         Administrator UnsafeDestroyRange pb::UnsafeDestroyRangeRequest { start_key: "a/", end_key: "a0" }
     });
     all.extend(rows! { "tinykv.store.Store":

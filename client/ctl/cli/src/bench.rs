@@ -103,8 +103,14 @@ impl Bench {
         };
         if !self.keep {
             delete_keys(&clients[0].plain).await?;
-            if let Some(transactions) = &clients[0].transactions {
-                transactions.destroy_range(PREFIX, PREFIX_END).await?;
+            if let Some(transactions) = &clients[0].transactions
+                && transactions
+                    .destroy_range(PREFIX, PREFIX_END)
+                    .await
+                    .is_err()
+            {
+                // This is slower, but needs no `admin` grant.
+                transactions.delete_range(PREFIX, PREFIX_END).await?;
             }
         }
         let mut report = outcome?;

@@ -175,7 +175,8 @@ guarded! { transactional, |it, needs|
     pb::PessimisticRollbackRequest => needs.keys(Write, &it.keys),
     pb::TxnHeartBeatRequest => needs.keys(Write, [&it.primary_lock]),
     pb::CheckSecondaryLocksRequest => needs.keys(Write, &it.keys),
-    pb::DeleteRangeRequest => needs.range(Write, &it.start_key, &it.end_key),
+    // Both remove the history of the keys too.
+    pb::DeleteRangeRequest => needs.range(Admin, &it.start_key, &it.end_key),
     pb::UnsafeDestroyRangeRequest => needs.range(Admin, &it.start_key, &it.end_key),
     // A reader must be able to resolve locks, whose primary keys may be anywhere. `resolve` does
     // not trust the outcome that such a caller claims.
