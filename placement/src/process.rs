@@ -218,6 +218,13 @@ impl Member {
         let (leader_loop, registration) = self.core.run(core_stop.clone());
         self.tasks.spawn_long_running("leader_loop", leader_loop);
 
+        let (original, until) = (Arc::clone(&self.guard).follow_original(), core_stop.clone());
+        self.tasks.spawn("original", async move {
+            tokio::select! {
+                () = original => {}
+                () = until.requested() => {}
+            }
+        });
         self.tasks.spawn(
             "policy",
             follow_policy(self.guard, state, core_stop.clone()),

@@ -6,6 +6,7 @@ mod bad_input;
 mod before_enable;
 mod callers;
 mod clients;
+mod clones;
 mod connections;
 mod direct;
 mod drills;

@@ -44,7 +44,7 @@ impl Access for Service {
                 Policy::default().encode()
             }
             _ => {
-                let mut policy = Policy::clone(&policy);
+                let mut policy = session.guard().enforced_policy(&policy);
                 policy
                     .users
                     .values_mut()
@@ -119,13 +119,14 @@ impl Service {
                  the new release, run `tinykv-ctl config set cluster_version {POLICY_FROM}`"
             )));
         }
-        let mut next = policy
-            .with_changes(steps)
+        let guard = session.guard();
+        let mut next = guard
+            .revise_policy(policy, steps)
             .map_err(|it| Status::invalid_argument(it.to_string()))?;
         if version < REMOVED_USERS_FROM {
             next.removed.clear();
         }
-        check_lockout(policy, &next, session)?;
+        check_lockout(&guard.policy(), &guard.enforced_policy(&next), session)?;
         let next = Arc::new(next);
         // Return UNKNOWN, because UNAVAILABLE would make the client resend the change.
         let reply = self.execute(&Command::SetPolicy(Arc::clone(&next))).await;
@@ -134,7 +135,7 @@ impl Service {
         {
             return Err(Status::failed_precondition(refusal.to_string()));
         }
-        session.guard().adopt_policy(Arc::clone(&next)).await;
+        guard.adopt_policy(Arc::clone(&next)).await;
         Ok(next.revision)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! `clones/NAME` in the parent's data directory holds `data` (the child's data directory), `log`
 //! and `FLAGS` (the child's addresses). `FLAGS` is written last, and a directory without it is
-//! never started. A child uses its parent's certificates and policy, and exits when the parent
-//! does.
+//! never started. A child uses its parent's certificates, follows the removals in its parent's
+//! policy, and exits when the parent does.
 
 mod child;
 
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use crate::failure::Failure;
 use crate::identity::create_durably;
-use crate::security::{ChangeKind, SecurityArgs, Session, saved_policy};
+use crate::security::{ChangeKind, SecurityArgs, Session};
 use child::Flags;
 
 /// Maximum number of clones per process.
@@ -196,11 +196,6 @@ impl Parent {
         let (flags, _reserved) = Flags::choose(self, request)?;
         create_durably(env.as_ref(), &data).map_err(Failure::storage)?;
         (self.seed)(request, &data, &flags.get("advertise-addr"))?;
-        let policy = self.data_dir.join(saved_policy::FILE);
-        if policy.exists() {
-            env.hard_link(&policy, &data.join(saved_policy::FILE))
-                .map_err(Failure::storage)?;
-        }
         flags.save(&dir)
     }
 }

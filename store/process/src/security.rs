@@ -20,10 +20,11 @@ mod audit;
 mod denial;
 mod handshake;
 mod logins;
+mod original;
 mod redis_port;
 mod report;
 pub(crate) mod rules;
-pub(crate) mod saved_policy;
+mod saved_policy;
 mod session;
 
 use std::net::SocketAddr;
@@ -40,6 +41,7 @@ use crate::identity::MetadataFiles;
 use audit::Audit;
 use handshake::AddressCounts;
 use logins::Logins;
+use original::Original;
 use saved_policy::SavedPolicy;
 
 pub use args::{SecurityArgs, TlsMode};
@@ -74,6 +76,8 @@ pub struct Guard {
     /// Signals each change of `policy`.
     policy_changes: watch::Sender<()>,
     saved: Option<SavedPolicy>,
+    /// Set in a clone with certificates, whose active policy differs from the saved one.
+    original: Option<Original>,
     /// The password of the Redis port. Only a process without certificates has one.
     redis_password: Option<SecretHash>,
     logins: Logins,
@@ -100,6 +104,11 @@ impl Guard {
                 "authentication is enabled in this cluster: give --tls-ca, --tls-cert and --tls-key",
             ));
         }
+        let original = match tls {
+            Some(_) => Original::open(files, saved.revision().map(|_| &policy))?,
+            None => None,
+        };
+        let policy = original.as_ref().map_or(policy, Original::enforced);
         let beside = tls.as_ref().map(|_| files.dir().join("audit.log"));
         Ok(Arc::new(Guard {
             audit: Audit::open(args.audit_log.clone().or(beside))?,
@@ -110,6 +119,7 @@ impl Guard {
             policy: ArcSwap::from_pointee(policy),
             has_policy: SetOnce::new_with(saved.revision().map(drop)),
             saved: Some(saved),
+            original,
             ..Guard::default()
         }))
     }
@@ -176,21 +186,31 @@ impl Guard {
     /// Enforces a policy unless a newer one is known, and saves it for the next start. A full disk
     /// postpones saving until the next call, but never delays a revocation.
     pub async fn adopt_policy(self: &Arc<Guard>, policy: Arc<Policy>) {
+        match &self.original {
+            Some(original) => original.adopt(&policy, self),
+            None => self.enforce_if_newer(&policy),
+        }
+        let _is_set_already = self.has_policy.set(());
+        if self.saved_revision() < Some(policy.revision) {
+            let guard = Arc::clone(self);
+            let save = move || {
+                guard.original.iter().for_each(Original::save_inherited);
+                guard.saved.iter().for_each(|saved| saved.write(&policy));
+            };
+            let _runtime_ends = tokio::task::spawn_blocking(save).await;
+        }
+    }
+
+    fn enforce_if_newer(&self, policy: &Arc<Policy>) {
         let former = self.policy.rcu(|known| {
             Arc::clone(if policy.revision > known.revision {
-                &policy
+                policy
             } else {
                 known
             })
         });
-        let _is_set_already = self.has_policy.set(());
         if policy.revision > former.revision {
             self.policy_changes.send_replace(());
-        }
-        if self.saved_revision() < Some(policy.revision) {
-            let guard = Arc::clone(self);
-            let save = move || guard.saved.iter().for_each(|saved| saved.write(&policy));
-            let _runtime_ends = tokio::task::spawn_blocking(save).await;
         }
     }
 }

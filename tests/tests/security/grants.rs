@@ -173,28 +173,6 @@ async fn a_reader_cannot_end_the_transaction_of_another_user() {
 }
 
 #[tokio::test]
-async fn a_clone_is_protected_like_its_cluster() {
-    let secured = Secured::running().await;
-    secured.done("put b/1 secret").await;
-    secured.done("backup create backups --wait").await;
-    let made: serde_json::Value =
-        serde_json::from_str(&secured.done("clone create trial").await).expect("JSON");
-    let get = format!(
-        "get b/1 -u {} --tls-ca certs/ca.crt",
-        made["placement"].as_str().expect("an address")
-    );
-    assert!(
-        secured
-            .done(&format!("{get} --user other"))
-            .await
-            .contains("secret")
-    );
-    secured
-        .refused(&format!("{get} --user reader"), "read on key `b/1`")
-        .await;
-}
-
-#[tokio::test]
 async fn locks_and_conditions_need_grants_on_their_keys() -> Result<(), Box<dyn std::error::Error>>
 {
     let secured = Secured::running().await;

@@ -98,6 +98,11 @@ pub enum Refusal {
          --cluster`"
     )]
     NoAdministrator,
+    #[error(
+        "this cluster is a clone, and its original decides that: change it there, or add a user or role of \
+         another name here"
+    )]
+    DecidedByOriginal,
 }
 
 impl Change {

@@ -13,12 +13,14 @@
 
 mod change;
 mod grant;
+mod inheritance;
 mod login;
 mod policy;
 mod throttle;
 
 pub use change::{Change, Grantee, Refusal};
 pub use grant::{Family, Grant, Level, Scope, display_key};
+pub use inheritance::Inheritance;
 pub use login::{Login, SECRET_BYTES_MAX, SecretHash};
 pub use policy::{Policy, Rights, User};
 pub use throttle::Throttle;

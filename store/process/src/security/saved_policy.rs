@@ -10,7 +10,7 @@ use tinykv_access::Policy;
 use crate::failure::Failure;
 use crate::identity::MetadataFiles;
 
-pub(crate) const FILE: &str = "POLICY";
+pub(super) const FILE: &str = "POLICY";
 
 #[derive(Debug)]
 pub(super) struct SavedPolicy {
@@ -68,13 +68,14 @@ pub fn save_policy(files: &MetadataFiles, policy: &Policy) -> std::io::Result<()
 }
 
 fn read(files: &MetadataFiles) -> Result<Option<Policy>, Failure> {
-    let unknown = || {
-        Failure::storage(format!(
-            "{} was written by a newer release",
-            files.dir().join(FILE).display()
-        ))
-    };
     let text = files.read(FILE).map_err(Failure::storage)?;
-    text.map(|text| Policy::decode(text.as_bytes()).ok_or_else(unknown))
+    text.map(|text| decode(&text, &files.dir().join(FILE)))
         .transpose()
+}
+
+/// Decodes the text of the file at `path`.
+pub(super) fn decode(text: &str, path: &Path) -> Result<Policy, Failure> {
+    Policy::decode(text.as_bytes()).ok_or_else(|| {
+        Failure::storage(format!("{} was written by a newer release", path.display()))
+    })
 }

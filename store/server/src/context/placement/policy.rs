@@ -47,6 +47,7 @@ impl Placement {
         };
         tokio::select! {
             () = follow => {}
+            () = Arc::clone(&guard).follow_original() => {}
             () = stop.requested() => {}
         }
     }

@@ -30,7 +30,7 @@ pub(crate) enum UserCommand {
     },
     /// List the users and their grants
     List,
-    /// Remove a user; the user's open connections lose their permissions
+    /// Remove a user, also from clones, and close its connections
     Remove {
         /// Name of the user
         name: String,
