@@ -199,7 +199,7 @@ impl Secured {
             assert_eq!(healthy, Ok(()), "{}", self.cluster.logs());
         }
         self.until("healthy", async || {
-            self.ctl("status").await.status.success()
+            tinykv_cluster::shows_started_cluster(&self.ctl("status").await)
         })
         .await;
     }
