@@ -5,6 +5,7 @@
 //! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
 //! ordinary writes. Redis's `collections` are compared and written by units.
 //! An exact restore removes all `others`. Clients' `locks` stay as they are.
+//! `reading` streams the raw keys of a moment to a caller.
 
 mod add;
 mod batches;
@@ -20,6 +21,7 @@ mod open_files;
 mod others;
 mod overwrite;
 mod pairs;
+pub(crate) mod reading;
 mod restore;
 mod source;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use prost::Message;
 use serde_json::Value;
-use tinykv_proto::{archive, backup, explain, kvrpcpb, metapb, pdpb, placement, security};
+use tinykv_proto::{archive, backup, explain, export, kvrpcpb, metapb, pdpb, placement, security};
 use tonic::transport::Endpoint;
 
 use super::callers::Rank::{self, Administrator};
@@ -245,6 +245,7 @@ fn rpc_changes() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         UnsafeDestroyRange kvrpcpb::UnsafeDestroyRangeRequest { start_key: "c/", end_key: "c0" } => "delete the MVCC keys from `c/`"
         Start backup::StartRequest { url: format!("s3://id:{VALUE}@bucket") } => "backup to an invalid URL"
         ExportRegion backup::ExportRegionRequest { url: "file:///dev/null/b" } => "export the keys"
+        Read export::ReadRequest { start_key: "d/", end_key: "d0" } => "export the raw keys from `d/` to `d0`"
         RestoreFile backup::RestoreFileRequest { url: "file:///dev/null/b", file: backup::File::default(), writes: true, prefix: "a/", new_prefix: "b/" }
             => "restore file:///dev/null/b/data/ from the prefix `a/` to the prefix `b/`"
         RemoveOthers backup::RemoveOthersRequest { writes: true } => "remove the raw keys"

@@ -57,8 +57,8 @@ pub enum ChangeKind {
     /// A change that concerns other users. It may use the whole queue, and also goes to the
     /// ordinary log.
     Administrative,
-    /// A range delete. Any writer can repeat it at will, so it shares the refusals' half of the queue.
-    RangeDelete,
+    /// A range delete or an export. A user can repeat it at will, so it shares the refusals' half of the queue.
+    Repeatable,
 }
 
 #[derive(Debug, Default)]

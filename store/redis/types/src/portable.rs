@@ -18,7 +18,7 @@ use tinykv_command::value::{CollectionKind, PlacementTime};
 pub use dump::read;
 pub use element::{Element, EntryId};
 pub use load::OnConflict;
-pub use request::{Answer, Request};
+pub use request::{Answer, Request, convert_expiries};
 pub use validator::Validator;
 
 /// A chunk ends with the element that reaches either limit, so that loading it takes one short turn.

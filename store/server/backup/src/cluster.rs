@@ -209,6 +209,19 @@ impl Cluster {
         Ok(self.regions())
     }
 
+    /// Returns a new connection to a store.
+    pub(crate) fn connect(&self, store: u64) -> Result<Channel, Error> {
+        let stores = self.stores.lock();
+        let (address, _) = stores.get(&store).ok_or_else(no_leader)?;
+        Ok(self.channel(store, address))
+    }
+
+    fn channel(&self, store: u64, address: &str) -> Channel {
+        let credentials = self.link.credentials().for_long_calls();
+        let recipient = Recipient::store(self.link.cluster_id(), store);
+        credentials.channel(address).to(recipient)
+    }
+
     fn store(&self, id: u64) -> Result<BackupClient<Channel>, Error> {
         let client = self
             .stores
@@ -224,9 +237,7 @@ impl Cluster {
             .get(&store.id)
             .is_none_or(|(address, _)| *address != store.address)
         {
-            let credentials = self.link.credentials().for_long_calls();
-            let recipient = Recipient::store(self.link.cluster_id(), store.id);
-            let client = BackupClient::new(credentials.channel(&store.address).to(recipient));
+            let client = BackupClient::new(self.channel(store.id, &store.address));
             stores.insert(
                 store.id,
                 (store.address, client.max_decoding_message_size(64 << 20)),
@@ -363,7 +374,7 @@ fn with_long_timeout<T>(message: T) -> Request<T> {
     request
 }
 
-fn into_message<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
+pub(crate) fn into_message<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
     answer.map(Response::into_inner).map_err(|status| {
         let reason = std::error::Error::source(&status)
             .map_or_else(|| status.message().to_owned(), root_cause);

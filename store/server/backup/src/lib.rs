@@ -46,6 +46,7 @@ mod prune;
 
 mod cluster;
 mod cluster_snapshot;
+pub mod export;
 mod host;
 mod job;
 mod loss;

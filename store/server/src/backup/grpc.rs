@@ -280,8 +280,8 @@ impl Backup for Backups {
     }
 }
 
-/// Converts an error that prevents a backup from starting into a gRPC status.
-fn error_to_status(error: Error) -> Status {
+/// Converts an error that prevents a backup from starting, or ends an export, into a gRPC status.
+pub(super) fn error_to_status(error: Error) -> Status {
     match error {
         Error::Unavailable(sentence) => Status::unavailable(sentence),
         // A bucket that is unreachable from the start most likely has a wrong endpoint.

@@ -69,20 +69,7 @@ impl BackupService {
             }
             Ok(MomentResponse::default())
         };
-        step.await.map_err(|failed| match failed {
-            ServeError::Region(error) if let Some((reason, _)) = error.as_busy() => {
-                Status::unavailable(reason)
-            }
-            ServeError::Region(ref error @ RegionError::Refused { reason })
-                if *error == RegionError::CLOSED =>
-            {
-                Status::failed_precondition(reason)
-            }
-            ServeError::Region(_) => Status::unavailable("a region or its leader changed"),
-            ServeError::Refused(refused) => Status::failed_precondition(refused.to_string()),
-            ServeError::Backup(error) => Status::failed_precondition(error.to_string()),
-            ServeError::Storage(reason) => Status::data_loss(reason),
-        })
+        step.await.map_err(error_to_status)
     }
 
     /// Returns a moment's snapshot and the regions that this store led in it.
@@ -370,4 +357,22 @@ fn busy(reason: &'static str) -> ServeError {
         wait: PAUSE_LIMIT_MIN,
     }
     .into()
+}
+
+/// Converts the failure of a step or a read of a moment into a gRPC status.
+pub(super) fn error_to_status(failed: ServeError) -> Status {
+    match failed {
+        ServeError::Region(error) if let Some((reason, _)) = error.as_busy() => {
+            Status::unavailable(reason)
+        }
+        ServeError::Region(ref error @ RegionError::Refused { reason })
+            if *error == RegionError::CLOSED =>
+        {
+            Status::failed_precondition(reason)
+        }
+        ServeError::Region(_) => Status::unavailable("a region or its leader changed"),
+        ServeError::Refused(refused) => Status::failed_precondition(refused.to_string()),
+        ServeError::Backup(error) => Status::failed_precondition(error.to_string()),
+        ServeError::Storage(reason) => Status::data_loss(reason),
+    }
 }

@@ -10,9 +10,11 @@ use tinykv_keys::{Bounds, INTERNAL_KEYSPACE, KeyspaceMode, keyspace_prefix};
 use tinykv_lsm::Iter;
 use tinykv_machine::mvcc::KeyRead;
 use tinykv_machine::raw::read::ViewError;
-use tinykv_machine::space;
+use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Family, Pair};
+use tinykv_proto::export;
+use tinykv_replica::KeyRange;
 use tinykv_transaction::record::Newest;
 use tinykv_transaction::{Reader, Timestamp};
 use tinykv_types::portable;
@@ -30,7 +32,10 @@ type Record = (Bytes, Option<Bytes>);
 pub(super) struct Pairs {
     source: Source,
     family: Family,
+    /// Whether `Family::Raw` includes the collections.
+    is_mixed: bool,
     reader: Reader,
+    /// The time by which keys have expired.
     region_time: PlacementTime,
     /// The time by which the fields of hashes have expired. An idle region's time lags behind it.
     now: PlacementTime,
@@ -65,9 +70,39 @@ impl Pairs {
         let Some(range) = engine::region_range(kind, bounds).map(space::key_range) else {
             return Ok(None);
         };
-        let mut stored = source.snapshot.iter_once(&range.start, &range.end)?;
+        Pairs::in_range(source, range, family, version, now).map(Some)
+    }
+
+    /// Creates an iterator over the strings and collections from `start` to `end` that are live at `now`.
+    /// Returns `None` if the region has no part of that range.
+    pub(super) fn raw(
+        source: Source,
+        start: &[u8],
+        end: &[u8],
+        now: PlacementTime,
+    ) -> Result<Option<Pairs>, ViewError> {
+        let Some(range) = Space::Plain.clamp(&source.region, start, end) else {
+            return Ok(None);
+        };
+        let pairs = Pairs::in_range(source, range, Family::Raw, Timestamp::ZERO, now)?;
         Ok(Some(Pairs {
+            is_mixed: true,
+            region_time: pairs.region_time.max(now),
+            ..pairs
+        }))
+    }
+
+    fn in_range(
+        source: Source,
+        range: KeyRange,
+        family: Family,
+        version: Timestamp,
+        now: PlacementTime,
+    ) -> Result<Pairs, ViewError> {
+        let mut stored = source.snapshot.iter_once(&range.start, &range.end)?;
+        Ok(Pairs {
             family,
+            is_mixed: false,
             reader: Reader {
                 version,
                 ..Reader::default()
@@ -87,7 +122,7 @@ impl Pairs {
             has_collections: false,
             has_later: false,
             source,
-        }))
+        })
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -98,18 +133,42 @@ impl Pairs {
     pub(super) fn export_batch(&mut self, writer: &mut Writer) -> Result<(), ServeError> {
         let mut bytes = 0;
         while bytes < BATCH_BYTES && !writer.is_full() && !self.is_finished() {
-            let mut pair = None;
-            if self.collection.is_some() {
-                pair = self.next_chunk(&mut bytes)?;
-            } else if let Some((key, Some(record))) = self.next_record()? {
-                pair = self.pair(key.slice(1..), record)?;
-                bytes += key.len() + pair.as_ref().map_or(0, |it| it.value.len());
-            }
-            if let Some(pair) = pair {
+            if let Some(pair) = self.advance(&mut bytes)? {
                 writer.add(pair);
             }
         }
         Ok(())
+    }
+
+    /// Returns the next strings and chunks, up to the limit of one turn.
+    pub(super) fn next_records(&mut self) -> Result<Vec<export::Record>, ServeError> {
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES && !self.is_finished() {
+            let is_chunk = self.collection.is_some();
+            records.extend(self.advance(&mut bytes)?.map(|pair| export::Record {
+                key: pair.key,
+                value: pair.value,
+                is_chunk,
+                expires_at_ms: pair.expires_at_ms,
+            }));
+            // Tiny records would otherwise take many times the limit in memory.
+            bytes += size_of::<export::Record>();
+        }
+        Ok(records)
+    }
+
+    /// Reads one record or chunk, which may yield no pair, and adds its size to `bytes`.
+    fn advance(&mut self, bytes: &mut usize) -> Result<Option<Pair>, ServeError> {
+        if self.collection.is_some() {
+            return self.next_chunk(bytes);
+        }
+        let Some((key, Some(record))) = self.next_record()? else {
+            return Ok(None);
+        };
+        let pair = self.pair(key.slice(1..), record)?;
+        *bytes += key.len() + pair.as_ref().map_or(0, |it| it.value.len());
+        Ok(pair)
     }
 
     /// Reads a chunk, and adds its size to `bytes`. Returns no pair if all its fields have expired, unless it ends
@@ -174,7 +233,7 @@ impl Pairs {
                 !value.expired_at(self.region_time),
                 value.expires_at.unwrap_or_default().0,
             );
-            if self.family == Family::Collections {
+            if self.family == Family::Collections || (self.is_mixed && value.collection.is_some()) {
                 self.collection =
                     (is_live && value.collection.is_some()).then_some((key, value, 0));
                 return Ok(None);

@@ -1,4 +1,4 @@
-//! The services of a store for operators: backups, clones, samples and watchers.
+//! The services of a store for operators: backups, exports, clones, samples and watchers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use tinykv_process::clones::{Clones, Parent};
 use tinykv_process::failure::Failure;
 use tinykv_proto::backup::backup_server::BackupServer;
 use tinykv_proto::explain::activity_server::ActivityServer;
+use tinykv_proto::export::export_server::ExportServer;
 use tinykv_proto::rebuild::rebuild_server::RebuildServer;
 use tinykv_proto::store::changes_server::ChangesServer;
 use tonic::service::Routes;
@@ -21,6 +22,7 @@ use super::services::Services;
 use crate::archive::coordinator;
 use crate::backup::cloning;
 use crate::backup::grpc::Backups;
+use crate::backup::reading::Exports;
 use crate::context::StoreContext;
 use crate::feed::legacy::Feed;
 use crate::regions::reporting::rebuild::RebuildService;
@@ -77,6 +79,11 @@ pub(super) fn routes(
         "backup schedule",
         Box::pin(backups.clone().follow_schedule()),
     );
+    let exports = Exports::new(
+        services.backup.clone(),
+        context.clone(),
+        Cluster::new(link()),
+    );
     let archive = coordinator::run(context.clone(), Cluster::new(link()));
     context.platform.spawn("archive", Box::pin(archive));
     let (cloned, context) = (services.backup.clone(), context.clone());
@@ -92,5 +99,6 @@ pub(super) fn routes(
     };
     Ok(routes
         .add_service(BackupServer::new(backups).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ExportServer::new(exports).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(Clones::server(parent)))
 }

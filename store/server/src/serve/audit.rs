@@ -3,11 +3,12 @@
 use tinykv_access::display_key;
 use tinykv_process::security::{AuditEntry, ChangeKind, Session};
 use tinykv_proto::backup::{self, Family};
+use tinykv_proto::export::ReadRequest;
 
 /// Begins the line of a range delete. `keys` names the key space, as in `raw keys`.
 pub(crate) fn range_delete(session: &Session, keys: &str, start: &[u8], end: &[u8]) -> AuditEntry {
     let action = format!("delete the {keys} {}", range(start, end));
-    session.begin_change(ChangeKind::RangeDelete, action)
+    session.begin_change(ChangeKind::Repeatable, action)
 }
 
 /// Begins the line of a restore that writes.
@@ -38,6 +39,12 @@ pub(crate) fn export(session: &Session, it: &backup::ExportRegionRequest) -> Opt
     let range = range(&it.start_key, &it.end_key);
     let action = format!("export the keys {range} to {}", it.url);
     (!session.is_process()).then(|| session.begin_change(ChangeKind::Administrative, action))
+}
+
+/// Begins the line of an export that is sent to its caller, for which writes pause.
+pub(crate) fn raw_export(session: &Session, it: &ReadRequest) -> AuditEntry {
+    let action = format!("export the raw keys {}", range(&it.start_key, &it.end_key));
+    session.begin_change(ChangeKind::Repeatable, action)
 }
 
 fn range(start: &[u8], end: &[u8]) -> String {

@@ -32,7 +32,7 @@ impl Queue {
     pub(super) fn push_change(&mut self, kind: ChangeKind, line: &Value) {
         match kind {
             ChangeKind::Administrative => self.push(line, LINES_MAX),
-            ChangeKind::RangeDelete => self.push(line, LINES_MAX / 2),
+            ChangeKind::Repeatable => self.push(line, LINES_MAX / 2),
         }
     }
 
@@ -123,7 +123,7 @@ mod tests {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for user in 0..LINES_MAX {
             refuse(&mut queue, &user.to_string(), "no_grant", now);
-            queue.push_change(ChangeKind::RangeDelete, &json!("delete"));
+            queue.push_change(ChangeKind::Repeatable, &json!("delete"));
         }
         (0..LINES_MAX / 2).for_each(|_| queue.push_change(ChangeKind::Administrative, &json!(0)));
         let (lines, lost) = queue.take(now);

@@ -236,10 +236,8 @@ fn parse_number(mut word: &[u8]) -> Outcome<u64> {
     varint::take(&mut word).ok_or_else(syntax_error)
 }
 
-pub(crate) fn convert_expiries(
-    chunk: &mut Chunk,
-    convert: &dyn Fn(PlacementTime) -> PlacementTime,
-) {
+/// Applies `convert` to the expiry of a chunk's key and to those of its fields.
+pub fn convert_expiries(chunk: &mut Chunk, convert: &dyn Fn(PlacementTime) -> PlacementTime) {
     chunk.expires_at = chunk.expires_at.map(convert);
     for element in &mut chunk.elements {
         if let Element::Field { expires_at, .. } = element {
