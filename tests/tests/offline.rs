@@ -178,9 +178,10 @@ fn transactional_keys_are_exported_and_imported() {
             "{output:?}"
         );
     };
+    cluster.assert_refused("export", "--raw or --txn");
     export(
         &cluster,
-        &[],
+        &["--raw"],
         "raw\t1\n",
         "not exported: the transactional keys",
     );
@@ -204,9 +205,10 @@ fn transactional_keys_are_exported_and_imported() {
 
     cluster.kill_all().expect("killed");
     let dir = cluster.data_dir(Node::Store(0)).to_string_lossy();
+    cluster.assert_refused(&format!("export --data-dir {dir}"), "--raw or --txn");
     export(
         &cluster,
-        &["--data-dir", &dir],
+        &["--data-dir", &dir, "--raw"],
         "raw\t1\n",
         "not exported: the transactional keys",
     );

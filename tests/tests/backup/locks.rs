@@ -26,6 +26,10 @@ async fn a_restore_leaves_locks_as_they_are() {
     redis.call(&reservation).expect("a reply");
     cluster.json("backup create b");
     assert_eq!(cluster.json("backup verify b")["keys"], 6);
+    for flags in ["", " --per-page"] {
+        let exported = cluster.json(&format!("export --file keys.jsonl --yes{flags}"));
+        assert_eq!([&exported["records"], &exported["locks"]], [3, 3]);
+    }
 
     for lock in earlier {
         lock.release().await.expect("released");

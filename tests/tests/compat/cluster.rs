@@ -215,7 +215,7 @@ fn compare(cluster: &Cluster, expected: &[u8]) -> Result<(), String> {
     let file = cluster.log_dir().join("exported");
     let output = Command::new(cluster.binary())
         .args(["-u", &cluster.placements().join(",")])
-        .args(["export", "--records", "jsonl", "--yes", "--file"])
+        .args(["export", "--raw", "--records", "jsonl", "--yes", "--file"])
         .arg(&file)
         .output()
         .map_err(|error| error.to_string())?;

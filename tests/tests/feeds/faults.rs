@@ -159,7 +159,10 @@ fn recover_from(site: &mut Site, survivor: Node, round: usize) -> Checked {
     }
     let dir = cluster.data_dir(survivor).display().to_string();
     let records = KEYS.map(|key| format!("{key}\t{round}\n")).concat();
-    assert_eq!(cluster.ctl_ok(&["export", "--data-dir", &dir]), records);
+    assert_eq!(
+        cluster.ctl_ok(&["export", "--raw", "--data-dir", &dir]),
+        records
+    );
     assert_eq!(
         cluster.ctl_ok(&["export", "--txn", "--data-dir", &dir]),
         records

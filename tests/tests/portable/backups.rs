@@ -112,13 +112,20 @@ fn a_collection_may_fill_several_files_and_dumps() {
     assert_eq!(restore(&cluster, "--to z --dry-run"), [0, 0, 1]);
     assert!(run(&mut redis, "LINDEX zlong 35") == [Answer::bulk(&item[36..])]);
 
-    // The export waits for its reader after the first of two dumps.
-    run(&mut redis, "LTRIM long 0 16");
-    let mut export = super::files::spawn(&cluster, "export --prefix long --records jsonl");
-    let output = export.stdout.as_mut().expect("piped");
-    std::io::Read::read_exact(output, &mut [0]).expect("it begins");
-    run(&mut redis, "LPOP long");
-    let ended = export.wait_with_output().expect("it ends");
+    // An export waits for its reader while the list changes. Page by page, that is after the first of two dumps.
+    let mut export_during_pop = |flags: &str| {
+        run(&mut redis, "LTRIM long 0 17");
+        let line = format!("export --prefix long --records jsonl{flags}");
+        let whole = cluster.ctl_ok(&Vec::from_iter(line.split(' ')));
+        let mut export = super::files::spawn(&cluster, &line);
+        let output = export.stdout.as_mut().expect("piped");
+        std::io::Read::read_exact(output, &mut [0]).expect("it begins");
+        run(&mut redis, "LPOP long");
+        (whole, export.wait_with_output().expect("it ends"))
+    };
+    let (whole, ended) = export_during_pop("");
+    assert!(ended.status.success() && ended.stdout == whole.as_bytes()[1..]);
+    let (_, ended) = export_during_pop(" --per-page");
     assert_eq!(ended.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&ended.stderr).contains("changed during the export"));
 }

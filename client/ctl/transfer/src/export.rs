@@ -1,15 +1,17 @@
 //! `export`: writes the records of a range, in key order, to a file or standard output.
 //!
-//! Only one page of the scan is held in memory, regardless of the size of the range. Each page is a
-//! snapshot of its region, but the export as a whole is not a snapshot: it may or may not include
-//! concurrent writes. Every key that exists throughout the export appears exactly once. `import`
-//! reads the output unchanged and restores each record byte for byte, with its expiry time.
+//! Only a few pages are held in memory, regardless of the size of the range. The raw keys are those of
+//! one `moment`. With `--per-page`, each page is a snapshot of only its region, and every key that exists
+//! throughout the export appears exactly once (`raw`). `import` reads the output unchanged and restores
+//! each record byte for byte, with its expiry time. Locks are left out, because a copy of one would
+//! outlive its release.
 //!
 //! With `--txn`, the transactional keys are exported, all read at one timestamp (`live`). With
 //! `--data-dir`, the records are read from a stopped store (`stopped`). A URL in place of the file
 //! names a Redis server (`redis`).
 
 mod live;
+mod moment;
 pub(crate) mod raw;
 mod redis;
 mod sink;
@@ -21,6 +23,7 @@ use std::path::PathBuf;
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use tinykv_client::Scan;
+use tinykv_client::lock::is_lock_value;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::key_kind::KeyKind;
@@ -38,14 +41,14 @@ use sink::Sink;
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
-const RAW_LEFT_OUT: &str = "the raw keys; export them without --txn";
+const RAW_LEFT_OUT: &str = "the raw keys; export them with --raw";
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-An import restores exported records byte for byte. During concurrent writes, an export of raw keys is not \
-a snapshot of the whole range: each page of up to 1,024 records is a snapshot of its region. An export with \
---txn is a snapshot. Keys of the other kind are left out, and the export says so.
+An import restores exported records byte for byte. An export holds the keys as they were at one moment, \
+except for locks. It has either raw or transactional keys, so a range with transactional keys needs --raw or \
+--txn.
 
 A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
 a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes. \
@@ -75,6 +78,10 @@ pub struct Export {
     no_formula_guard: bool,
     #[command(flatten)]
     kind: KeyKind,
+    /// Read each page of raw keys at its own time. This pauses no writes and keeps no old data on
+    /// disk, but the export may hold parts of concurrent transactions
+    #[arg(long, conflicts_with_all = ["txn", "data_dir"])]
+    per_page: bool,
     /// Read the data directory of a stopped store instead of the cluster
     #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
     data_dir: Option<PathBuf>,
@@ -96,6 +103,17 @@ struct ExportSummary {
     /// The number of collections of a stopped store that may be incomplete.
     #[serde(skip_serializing_if = "is_zero")]
     damaged_collections: u64,
+    /// The number of locks that were left out.
+    #[serde(skip_serializing_if = "is_zero")]
+    locks: u64,
+    /// Whether a stopped store has keys of the chosen kind that could not be exported.
+    #[serde(skip)]
+    is_incomplete: bool,
+}
+
+/// Returns whether a raw string is a lock or a waiter's reservation.
+fn is_lock(value: &[u8], expires_at: Option<UtcTime>) -> bool {
+    expires_at.is_some() && is_lock_value(value)
 }
 
 fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
@@ -111,6 +129,9 @@ impl ExportSummary {
                  formulas: {}; import removes it, and --no-formula-guard leaves it out",
                 self.guarded_cells
             ));
+        }
+        if self.locks > 0 {
+            output::print_note(&format!("locks that were left out: {}", self.locks));
         }
         for what in &self.left_out {
             output::print_note(&format!("not exported: {what}"));
@@ -139,11 +160,14 @@ impl Export {
                 "--txn, --data-dir and --records need a file, not Redis".to_owned(),
             ));
         }
+        self.kind
+            .require_choice(global, &range.lower, &range.upper)
+            .await?;
         let mut server = redis::Server::open(&address).map_err(|it| address.attribute(it))?;
         if !self.yes {
             server.check_empty().map_err(|it| address.attribute(it))?;
         }
-        Box::pin(server.copy(global, range, &self.kind)).await
+        Box::pin(server.copy(global, range, &self)).await
     }
 
     /// Returns advice if the last key looks like a file's name, which is where `import` takes its file.
@@ -191,7 +215,7 @@ impl Export {
 
     async fn write_file(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
-        let file = self.file.filter(|file| file.as_os_str() != "-");
+        let file = self.file.clone().filter(|file| file.as_os_str() != "-");
         let format = FileFormat::choose(file.as_deref(), self.records).map_err(Failure::Refused)?;
         let named = |error: io::Error| {
             let name = file
@@ -200,13 +224,16 @@ impl Export {
             Failure::Refused(format!("{name}: {error}"))
         };
         let stopped = self.data_dir.as_deref().map(stopped::open).transpose()?;
+        if stopped.is_none() {
+            self.kind.require_choice(global, &lower, &upper).await?;
+        }
         let sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
         let progress = Progress::new(None);
         let batches =
             BatchWriter::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
         let written = match &stopped {
-            Some(store) => stopped::copy(store, (&lower, &upper), self.kind.txn, batches),
-            None => live::copy(global, (lower, upper), &self.kind, batches).await,
+            Some(store) => stopped::copy(store, (&lower, &upper), &self.kind, batches),
+            None => live::copy(global, (lower, upper), &self, batches).await,
         };
         let took = progress.finish();
         let exported = match written {
@@ -249,6 +276,8 @@ struct BatchWriter<'a> {
     text: Vec<u8>,
     /// The number of elements written of the current collection.
     elements: u64,
+    /// The number of locks that were left out.
+    locks: u64,
     moved: TransferStats,
 }
 
@@ -266,6 +295,7 @@ impl<'a> BatchWriter<'a> {
             progress,
             text,
             elements: 0,
+            locks: 0,
             moved: TransferStats::default(),
         })
     }
@@ -289,6 +319,7 @@ impl<'a> BatchWriter<'a> {
         Ok(ExportSummary {
             moved: self.moved,
             guarded_cells: self.writer.guarded,
+            locks: self.locks,
             ..ExportSummary::default()
         })
     }
@@ -311,6 +342,10 @@ impl Destination for BatchWriter<'_> {
         value: &[u8],
         expires_at: Option<UtcTime>,
     ) -> Result<(), CopyError> {
+        if is_lock(value, expires_at) {
+            self.locks += 1;
+            return Ok(());
+        }
         self.writer
             .add(&mut self.text, key, value, expires_at)
             .map_err(|what| CopyError::Read(Failure::Refused(what)))?;

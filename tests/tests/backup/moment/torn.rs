@@ -1,7 +1,9 @@
-//! No backup has half of an `LMOVE`, a `MULTI` or a script, also with a restart, a move or distant
-//! stores (B3). `TINYKV_MOMENT_ROUNDS` sets the number of backups in each test.
+//! No backup or export has half of an `LMOVE`, a `MULTI` or a script, also with a restart, a move or distant
+//! stores (B3). `TINYKV_MOMENT_ROUNDS` sets the number of backups or exports in each test.
 
 use std::collections::BTreeSet;
+use std::io::Read;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -18,6 +20,8 @@ use super::HeldBackup;
 use crate::{binary, within_limit};
 
 const JOBS: i64 = 100;
+
+const FILLER_MIB: usize = 32;
 
 const SCRIPT: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
 
@@ -40,37 +44,25 @@ enum Disturbance {
     Move,
 }
 
+/// The leader of the first region coordinates a backup or an export.
+const DISTURBANCES: [Disturbance; 3] = [
+    Disturbance::Restart(BUSY_KEY),
+    Disturbance::Move,
+    Disturbance::Restart("k0/jobs"),
+];
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn no_backup_is_torn_by_a_restart_or_a_move() {
     let mut cluster = cluster(4).await;
     let (bucket, _server) = bucket::start(&cluster).await;
     let workload = Workload::start(&cluster);
-    // The leader of the first region coordinates the backup.
-    let disturbances = [
-        Disturbance::Restart(BUSY_KEY),
-        Disturbance::Move,
-        Disturbance::Restart("k0/jobs"),
-    ];
-    for (round, disturbance) in (0..rounds(3)).zip(disturbances.into_iter().cycle()) {
+    for (round, disturbance) in (0..rounds(3)).zip(DISTURBANCES.into_iter().cycle()) {
         workload.await_progress();
         cluster.json("put k1/marker before");
-        let key = match disturbance {
-            Disturbance::Restart(key) => key,
-            Disturbance::Move => BUSY_KEY,
-        };
-        let earlier_leader = leader_of(&cluster, key).await;
+        let earlier_leader = leader_of(&cluster, disturbance.key()).await;
         let backup = HeldBackup::start(&cluster, &bucket);
         cluster.json("put k1/marker after");
-        match disturbance {
-            Disturbance::Restart(_) => {
-                // One of these led the region when it was captured.
-                for store in BTreeSet::from([earlier_leader, leader_of(&cluster, key).await]) {
-                    cluster.kill(Node::Store(store)).expect("killed");
-                    cluster.start(Node::Store(store)).expect("started");
-                }
-            }
-            Disturbance::Move => move_leader_away(&cluster, key).await,
-        }
+        disturbance.cause(&mut cluster, earlier_leader).await;
         let done = backup.finish(&cluster);
         println!("{disturbance:?}: {done}");
         scenario::wait(&mut cluster).await.expect("whole again");
@@ -88,8 +80,53 @@ async fn no_backup_is_torn_by_a_restart_or_a_move() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_export_is_torn_by_a_restart_or_a_move() {
+    let mut cluster = cluster(4).await;
+    // These keys come first and exceed all buffers, so an export that is not read stays in its first region.
+    let filler = "-".repeat(1 << 20);
+    for number in 0..FILLER_MIB {
+        call(&cluster, &["SET", &format!("k0/filler/{number}"), &filler]);
+    }
+    let workload = Workload::start(&cluster);
+    for (_, disturbance) in (0..rounds(3)).zip(DISTURBANCES.into_iter().cycle()) {
+        workload.await_progress();
+        cluster.json("put k1/marker before");
+        let earlier_leader = leader_of(&cluster, disturbance.key()).await;
+        let mut export = Command::new(cluster.binary())
+            .args(["-u", &cluster.placements().join(",")])
+            .args(["export", "--records", "jsonl"])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("it runs");
+        let mut records = vec![0];
+        let pipe = export.stdout.as_mut().expect("piped");
+        pipe.read_exact(&mut records).expect("it begins");
+        cluster.json("put k1/marker after");
+        disturbance.cause(&mut cluster, earlier_leader).await;
+        let mut output = export.wait_with_output().expect("it ends");
+        records.append(&mut output.stdout);
+        scenario::wait(&mut cluster).await.expect("whole again");
+
+        if disturbance == Disturbance::Move {
+            assert!(output.status.success(), "{output:?}");
+            let records = String::from_utf8_lossy(&records);
+            assert_export_is_whole(&records);
+            assert!(records.contains(r#""value":"before""#));
+        } else {
+            // The lost moment cannot be replaced, because a part of it has been written.
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.code(), Some(1), "{message}");
+            assert!(message.contains("the export is incomplete"), "{message}");
+        }
+        workload.await_progress();
+        assert_export_is_whole(&export_workload(&cluster));
+    }
+}
+
 #[test]
-fn no_backup_is_torn_at_round_trips_of_300_ms() {
+fn no_backup_or_export_is_torn_at_round_trips_of_300_ms() {
     network::within("distant backups", |network| {
         let planned = network.cluster(binary(), Host::Own, 1, 3).expect("a plan");
         let cluster = within_limit(async { Ok(start(planned).await) });
@@ -98,6 +135,7 @@ fn no_backup_is_torn_at_round_trips_of_300_ms() {
             workload.await_progress();
             network.set_round_trip(Duration::from_millis(300));
             let done = cluster.json("backup create b");
+            assert_export_is_whole(&export_workload(&cluster));
             network.set_round_trip(Duration::ZERO);
             println!("{done}");
             let pause_us = done["pause_us"].as_u64().expect("a number");
@@ -106,6 +144,30 @@ fn no_backup_is_torn_at_round_trips_of_300_ms() {
             assert_whole(&cluster, &format!("{round}/"));
         }
     });
+}
+
+impl Disturbance {
+    /// Returns a key of the affected region.
+    fn key(self) -> &'static str {
+        match self {
+            Disturbance::Restart(key) => key,
+            Disturbance::Move => BUSY_KEY,
+        }
+    }
+
+    /// Causes the event. `earlier_leader` led the affected region before the moment was captured.
+    async fn cause(self, cluster: &mut Cluster, earlier_leader: usize) {
+        match self {
+            Disturbance::Restart(key) => {
+                // One of these led the region when it was captured.
+                for store in BTreeSet::from([earlier_leader, leader_of(cluster, key).await]) {
+                    cluster.kill(Node::Store(store)).expect("killed");
+                    cluster.start(Node::Store(store)).expect("started");
+                }
+            }
+            Disturbance::Move => move_leader_away(cluster, BUSY_KEY).await,
+        }
+    }
 }
 
 impl Workload {
@@ -197,6 +259,28 @@ fn assert_whole(cluster: &Cluster, prefix: &str) {
         read("GET", "k1/stock") + read("GET", BUSY_KEY),
     ];
     assert_eq!(sums, [JOBS, 0, 0], "the sums under {prefix}");
+}
+
+/// Exports the workload's keys. The range begins after the filler.
+fn export_workload(cluster: &Cluster) -> String {
+    cluster.ctl_ok(&["export", "k0/j", "l", "--records", "jsonl"])
+}
+
+/// Asserts that the workload's keys in an export have their sums.
+fn assert_export_is_whole(records: &str) {
+    let sum = |suffix: &str| -> i64 {
+        let lines = records.lines().filter(|line| line.contains(suffix));
+        let numbers = lines.map(|line| {
+            let record: serde_json::Value = serde_json::from_str(line).expect("JSON");
+            let value = record["value"].as_str().expect("a string");
+            value.parse::<i64>().expect("a number")
+        });
+        let numbers = Vec::from_iter(numbers);
+        assert_eq!(numbers.len(), 2, "{suffix}");
+        numbers.iter().sum()
+    };
+    let jobs = records.matches(r#""job""#).count() as i64;
+    assert_eq!([jobs, sum("/money"), sum("/stock")], [JOBS, 0, 0]);
 }
 
 fn rounds(default: usize) -> usize {

@@ -9,7 +9,9 @@ use tinykv_console::global::Global;
 use tinykv_console::key_kind::KeyKind;
 
 use super::raw::{self, Destination};
-use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
+use super::{
+    BatchWriter, CopyError, Export, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT, moment,
+};
 use crate::collections::Client;
 
 /// Timeout for checking whether the range has keys of the other kind (raw or transactional).
@@ -19,7 +21,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn copy(
     global: &Global,
     (lower, upper): (Bytes, Bytes),
-    kind: &KeyKind,
+    export: &Export,
     mut batches: BatchWriter<'_>,
 ) -> Result<ExportSummary, CopyError> {
     let range = Scan {
@@ -27,6 +29,7 @@ pub(super) async fn copy(
         upper,
         ..Scan::default()
     };
+    let kind = &export.kind;
     if kind.txn {
         let client = kind.connect(global).await.map_err(CopyError::read)?;
         let snapshot = client.snapshot().await.map_err(CopyError::read)?;
@@ -35,7 +38,7 @@ pub(super) async fn copy(
             batches.add(&key, &value, None)?;
         }
     } else {
-        raw::copy(&Client::new(global), range.clone(), &mut batches).await?;
+        copy_raw(global, range.clone(), export, &mut batches).await?;
     }
     let mut exported = batches.finish()?;
     if kind.keyspace.is_none() {
@@ -46,12 +49,28 @@ pub(super) async fn copy(
     Ok(exported)
 }
 
-/// Describes the range's keys of the other kind, if it may have any.
+/// Writes the raw keys of a range.
+pub(super) async fn copy_raw(
+    global: &Global,
+    range: Scan,
+    export: &Export,
+    destination: &mut dyn Destination,
+) -> Result<(), CopyError> {
+    if export.per_page {
+        raw::copy(&Client::new(global), range, destination).await
+    } else {
+        moment::copy(global, range, destination).await
+    }
+}
+
+/// Describes the range's keys of the kind that a flag has excluded, if it may have any.
 pub(super) async fn other_keys(global: &Global, range: Scan, kind: &KeyKind) -> Option<String> {
     let other = if kind.txn {
         RAW_LEFT_OUT
-    } else {
+    } else if kind.raw {
         TRANSACTIONAL_LEFT_OUT
+    } else {
+        return None;
     };
     match tokio::time::timeout(PROBE_TIMEOUT, has_other_keys(global, range, kind)).await {
         Ok(Ok(has_keys)) => has_keys.then(|| other.to_owned()),

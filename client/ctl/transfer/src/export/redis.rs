@@ -10,7 +10,6 @@ use tinykv_client::Scan;
 use tinykv_command::value::CollectionKind;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output::{self, Output};
 use tinykv_console::progress::{Progress, TransferStats};
 use tinykv_keys::Database;
@@ -19,9 +18,8 @@ use tinykv_types::commands::replay::{STATE_PREFIX, state_database};
 use tinykv_types::portable::Chunk;
 use tinykv_types::rdb::payload::{self, Dialect, Encoder, LengthForm};
 
-use super::raw::{self, Destination};
-use super::{CopyError, ExportSummary, live};
-use crate::collections::Client;
+use super::raw::Destination;
+use super::{CopyError, Export, ExportSummary, is_lock, live};
 use crate::libraries;
 use crate::redis::address::Address;
 use crate::redis::connection::{Connection, Reply};
@@ -62,6 +60,8 @@ pub(super) struct Server {
     unanswered: Vec<(Vec<u8>, usize)>,
     unanswered_bytes: usize,
     moved: TransferStats,
+    /// The number of locks that were left out.
+    locks: u64,
     refused: Report,
     progress: Progress,
 }
@@ -87,6 +87,7 @@ impl Server {
             unanswered: Vec::new(),
             unanswered_bytes: 0,
             moved: TransferStats::default(),
+            locks: 0,
             refused: Report::default(),
             progress: Progress::new(None),
         })
@@ -108,9 +109,9 @@ impl Server {
         mut self,
         global: &Global,
         range: Scan,
-        kind: &KeyKind,
+        export: &Export,
     ) -> Result<(), Failure> {
-        let copied = raw::copy(&Client::new(global), range.clone(), &mut self).await;
+        let copied = live::copy_raw(global, range.clone(), export, &mut self).await;
         copied.map_err(|error| match error {
             CopyError::Read(failure) => failure,
             CopyError::Write(error) => Failure::Refused(error.to_string()),
@@ -120,6 +121,7 @@ impl Server {
         let mut problems = Vec::from_iter(self.refused.describe("keys that were not exported"));
         let mut exported = ExportSummary {
             moved: self.moved,
+            locks: self.locks,
             ..ExportSummary::default()
         };
         let texts = libraries::texts(global).await;
@@ -141,7 +143,7 @@ impl Server {
         );
         exported
             .left_out
-            .extend(live::other_keys(global, range, kind).await);
+            .extend(live::other_keys(global, range, &export.kind).await);
         exported.warn();
         match global.output() {
             Output::Json => output::print_json(&exported),
@@ -262,6 +264,10 @@ impl Destination for Server {
         value: &[u8],
         expires_at: Option<UtcTime>,
     ) -> Result<(), CopyError> {
+        if is_lock(value, expires_at) {
+            self.locks += 1;
+            return Ok(());
+        }
         self.restore(
             key,
             Some(payload::encode_string(value)),

@@ -7,6 +7,7 @@ use serde::Serialize;
 use tinykv_command::value::StoredValue;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output::{self, Output};
 use tinykv_offline::{Damage, OfflineError, StoppedStore};
 use tinykv_records::UtcTime;
@@ -81,14 +82,14 @@ pub(super) fn open(dir: &Path) -> Result<StoppedStore, Failure> {
 pub(super) fn copy(
     store: &StoppedStore,
     (lower, upper): (&[u8], &[u8]),
-    is_transactional: bool,
+    kind: &KeyKind,
     mut batches: BatchWriter<'_>,
 ) -> Result<ExportSummary, CopyError> {
     let flow =
         |added: Result<(), CopyError>| added.map_or_else(ControlFlow::Break, ControlFlow::Continue);
     let mut damaged_collections = 0;
     let mut left_out = Vec::new();
-    let read = if is_transactional {
+    let read = if kind.txn {
         let raw = store.read(lower, upper, |_, _| ControlFlow::Break(()));
         left_out.extend(
             raw.map_err(copy_error)?
@@ -101,6 +102,13 @@ pub(super) fn copy(
     } else {
         let other = store.read_transactional(lower, upper, |_, _| ControlFlow::Break(()));
         let exists = other.map_err(copy_error)? != ControlFlow::Continue(0);
+        if exists && !kind.raw {
+            return Err(CopyError::Read(Failure::Refused(
+                "the range has transactional keys, which are separate from the raw keys: choose the \
+                 kind with --raw or --txn"
+                    .to_owned(),
+            )));
+        }
         left_out.extend(exists.then(|| TRANSACTIONAL_LEFT_OUT.to_owned()));
         let read = store.read(lower, upper, |key, value| {
             let copied = copy_value(store, key, value, &mut batches).map(|loss| {
@@ -111,15 +119,18 @@ pub(super) fn copy(
         });
         read.map(|flow| flow.map_continue(|()| 0))
     };
-    match read.map_err(copy_error)? {
+    let undecided = match read.map_err(copy_error)? {
         ControlFlow::Break(error) => return Err(error),
-        ControlFlow::Continue(0) => {}
-        ControlFlow::Continue(undecided) => left_out.push(format!(
+        ControlFlow::Continue(undecided) => undecided,
+    };
+    if undecided > 0 {
+        left_out.push(format!(
             "changes of transactions whose outcome this store does not know: {undecided}; these keys \
              have their previous values"
-        )),
+        ));
     }
-    if store.has_keyspace_raw_keys().map_err(copy_error)? {
+    let has_keyspace_keys = store.has_keyspace_raw_keys().map_err(copy_error)?;
+    if has_keyspace_keys {
         left_out.push(
             "the raw keys of keyspaces; `tinykv-ctl recover` makes them readable again".to_owned(),
         );
@@ -127,6 +138,7 @@ pub(super) fn copy(
     Ok(ExportSummary {
         left_out,
         damaged_collections,
+        is_incomplete: damaged_collections > 0 || undecided > 0 || (has_keyspace_keys && !kind.txn),
         ..batches.finish()?
     })
 }
@@ -188,7 +200,7 @@ fn copy_error(error: OfflineError) -> CopyError {
     CopyError::Read(Failure::Refused(error.to_string()))
 }
 
-/// Prints the summary and any damage. Fails with exit code 1 if there is damage.
+/// Prints the summary and any damage. Fails with exit code 1 if keys may be missing or outdated.
 pub(super) fn print_summary(
     store: &StoppedStore,
     exported: ExportSummary,
@@ -220,7 +232,7 @@ pub(super) fn print_summary(
             );
         }
     }
-    if summary.damage.is_empty() && summary.exported.damaged_collections == 0 {
+    if summary.damage.is_empty() && !summary.exported.is_incomplete {
         Ok(())
     } else {
         Err(Failure::Quiet)

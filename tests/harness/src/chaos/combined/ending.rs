@@ -132,7 +132,7 @@ impl Run<'_> {
 impl Keys {
     async fn export(ctl: &Ctl) -> Result<Keys, String> {
         Ok(Keys([
-            Contents::export(ctl, "").await?,
+            Contents::export(ctl, "--raw").await?,
             Contents::export(ctl, "--txn").await?,
         ]))
     }
