@@ -75,6 +75,10 @@ pub struct Args {
     /// Offset added to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
+
+    /// Time to subtract from the wall clock; for the temporary cluster of `tinykv-ctl restore --at`
+    #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]
+    pub(crate) clock_lag_ms: u64,
 }
 
 /// A member that is known at startup.

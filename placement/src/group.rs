@@ -82,7 +82,7 @@ impl Group {
 
     /// Returns the wall-clock time since the Unix epoch. It is used to correct placement's time.
     pub(crate) fn wall_clock(&self) -> Duration {
-        self.platform.env().wall_clock()
+        self.platform.wall_clock()
     }
 
     /// Sleeps for `time`.

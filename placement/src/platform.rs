@@ -34,6 +34,10 @@ pub type PlatformFuture<'a, T> = futures::future::BoxFuture<'a, T>;
 pub trait Platform: Send + Sync {
     /// Returns the source of time and randomness.
     fn env(&self) -> &dyn Env;
+    /// Returns the wall clock that placement's time follows.
+    fn wall_clock(&self) -> Duration {
+        self.env().wall_clock()
+    }
     /// Sleeps for `time`, measured from the first poll.
     fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()>;
 

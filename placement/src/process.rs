@@ -145,7 +145,13 @@ impl Member {
         };
         let server = server.with_recipient_check(is_recipient(identity, state.clone()));
         let core = Core::new(CoreParts {
-            platform: Arc::new(NodePlatform::new(node.handle(), env, directory, resolver)),
+            platform: Arc::new(NodePlatform::new(
+                node.handle(),
+                env,
+                Duration::from_millis(args.clock_lag_ms),
+                directory,
+                resolver,
+            )),
             state,
             cluster,
             known_members,

@@ -34,6 +34,8 @@ use crate::state::Reply;
 pub(crate) struct NodePlatform {
     node: NodeHandle<Machine>,
     env: Arc<dyn Env>,
+    /// The time that is subtracted from the machine's wall clock.
+    clock_lag: Duration,
     record: Arc<IdentityRecord>,
     resolver: Arc<dyn Resolver>,
     /// Lazily created connections to the other members, with their URLs.
@@ -46,12 +48,14 @@ impl NodePlatform {
     pub(crate) fn new(
         node: NodeHandle<Machine>,
         env: Arc<dyn Env>,
+        clock_lag: Duration,
         record: Arc<IdentityRecord>,
         resolver: Arc<dyn Resolver>,
     ) -> NodePlatform {
         NodePlatform {
             node,
             env,
+            clock_lag,
             record,
             resolver,
             channels: Mutex::default(),
@@ -88,6 +92,10 @@ impl NodePlatform {
 impl Platform for NodePlatform {
     fn env(&self) -> &dyn Env {
         self.env.as_ref()
+    }
+
+    fn wall_clock(&self) -> Duration {
+        self.env.wall_clock().saturating_sub(self.clock_lag)
     }
 
     fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {

@@ -13,7 +13,10 @@ use super::{Process, ReportFormat, STATUS_TIMEOUT, first_exit, stop, wait_until_
 
 /// Calls `work` with a link to a new temporary cluster. Other users of the machine cannot access
 /// its services or its files.
+///
+/// The cluster's time is `clock_lag_ms` behind the wall clock, which delays the expiry of its keys.
 pub(crate) async fn with_temporary_cluster<T>(
+    clock_lag_ms: u64,
     work: impl AsyncFnOnce(Link) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let failed = |error: std::io::Error| {
@@ -35,6 +38,9 @@ pub(crate) async fn with_temporary_cluster<T>(
         (Role::Store, "127.0.0.1:0"),
     ]
     .map(|(role, address)| layout::process_config(role, 0, address.to_owned(), dir.path()));
+    planned[0]
+        .arguments
+        .push(format!("--clock-lag-ms={clock_lag_ms}"));
     planned[1].arguments.push(format!("--placement={address}"));
     let certificates = Certificates::issue_for(dir.path(), &mut planned)?;
     let memory = BUDGET_MIN.max(system_budget() / 4);

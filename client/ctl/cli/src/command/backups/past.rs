@@ -133,7 +133,9 @@ pub(super) async fn back_up(
         };
         Backup::run(&site.cluster, &request, Goal::Complete, None).await
     };
-    let done = playground::with_temporary_cluster(work).await;
+    // With a later time than its source's, the temporary cluster would drop keys that still live.
+    let lag_ms = clock_lag_ms(&point.cut).try_into().unwrap_or(0);
+    let done = playground::with_temporary_cluster(lag_ms, work).await;
     done.map_err(space::explain)?;
     let manifest = Manifest {
         cluster_id: archive.place.cluster_id().await?,

@@ -40,7 +40,7 @@ async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<
         run_pass(&restore, Pass::Write).await?;
         run_pass(&restore, Pass::Compare).await
     };
-    let found = playground::with_temporary_cluster(round_trip).await;
+    let found = playground::with_temporary_cluster(0, round_trip).await;
     if found.is_err() {
         // Ignore errors in recording the damage: the caller needs the verification error itself.
         let _status_may_miss_it = record_damage(place, backup, &global.link()).await;
