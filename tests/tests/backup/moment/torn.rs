@@ -59,6 +59,7 @@ async fn no_backup_is_torn_by_a_restart_or_a_move() {
     for (round, disturbance) in (0..rounds(3)).zip(DISTURBANCES.into_iter().cycle()) {
         workload.await_progress();
         cluster.json("put k1/marker before");
+        lead_apart_from_coordinator(&cluster, BUSY_KEY).await;
         let earlier_leader = leader_of(&cluster, disturbance.key()).await;
         let backup = HeldBackup::start(&cluster, &bucket);
         cluster.json("put k1/marker after");
@@ -301,6 +302,19 @@ async fn leader_of(cluster: &Cluster, key: &str) -> usize {
     let address = &stores.find(|it| it.id == id).expect("a store").address;
     let position = cluster.stores().iter().position(|it| it == address);
     position.expect("it is of this cluster")
+}
+
+/// Gives the region of `key` a leader whose restart the coordinator of backups survives.
+async fn lead_apart_from_coordinator(cluster: &Cluster, key: &str) {
+    let placements = cluster.placements();
+    let whole = overview(&placements).await.expect("an overview");
+    let [first, own] = ["k0", key].map(|it| operator::region_of(&whole, it).expect("a region"));
+    let coordinator = first.leader.expect("a leader").store_id;
+    let peers = &own.region.as_ref().expect("its peers").peers;
+    let mut stores = own.leader.iter().chain(peers).map(|it| it.store_id);
+    let other = stores.find(|it| *it != coordinator).expect("a peer");
+    let led = operator::transfer_leader(&placements, key, other, PATIENCE);
+    led.await.expect("it leads");
 }
 
 /// Moves the leader's replica of the region of `key` to the store that has none.
