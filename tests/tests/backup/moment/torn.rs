@@ -1,5 +1,5 @@
 //! No backup or export has half of an `LMOVE`, a `MULTI` or a script, also with a restart, a move or distant
-//! stores (B3). `TINYKV_MOMENT_ROUNDS` sets the number of backups or exports in each test.
+//! stores (B3). `TINYKV_TEST_MOMENT_ROUNDS` sets the number of backups or exports in each test.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -285,7 +285,7 @@ fn assert_export_is_whole(records: &str) {
 }
 
 fn rounds(default: usize) -> usize {
-    std::env::var("TINYKV_MOMENT_ROUNDS").map_or(default, |it| it.parse().expect("a number"))
+    std::env::var("TINYKV_TEST_MOMENT_ROUNDS").map_or(default, |it| it.parse().expect("a number"))
 }
 
 fn call(cluster: &Cluster, words: &[&str]) -> Answer {
