@@ -158,7 +158,7 @@ impl Restore<'_> {
     ) -> Result<(), Error> {
         let (mut cursor, mut patience) = (Cursor::default(), RetryPolicy::default());
         for file in files {
-            cursor.key = self.first_key(file);
+            cursor.key = self.new_key(&file.first_key);
             loop {
                 match self.step(file, &cursor, pass).await {
                     Ok(answer) => {
@@ -217,29 +217,37 @@ impl Restore<'_> {
         region.check_response::<RestoreFileRequest>(answer)
     }
 
-    fn first_key(&self, file: &File) -> Bytes {
-        let rest = file
-            .first_key
-            .strip_prefix(&self.prefix[..])
-            .unwrap_or_default();
+    /// Returns a key of the backup under its new prefix. A key outside the prefix becomes the new prefix.
+    fn new_key(&self, key: &[u8]) -> Bytes {
+        let rest = key.strip_prefix(&self.prefix[..]).unwrap_or_default();
         [&self.new_prefix, rest].concat().into()
+    }
+
+    /// Returns the shortest border between two consecutive files. All users see the bounds of regions, so a
+    /// border must not show a whole key.
+    fn border_between(&self, previous: &File, next: &File) -> Option<RoutingKey> {
+        let [lower, upper] = [&previous.last_key, &next.first_key].map(|key| {
+            if has_databases(next) {
+                RoutingKey::cut_before_raw(&self.new_key(key))
+            } else {
+                RoutingKey::of_encoded(&self.new_key(key))
+            }
+        });
+        (lower < upper).then(|| upper.shortest_above(lower.as_bytes()))
     }
 
     /// Pre-splits regions while they are empty and cheap to move. A region that is not split here
     /// splits later by size.
     async fn split(&self) -> Result<(), Error> {
         let (mut borders, mut bytes) = (BTreeSet::new(), 0);
-        for file in self.files() {
-            if bytes >= REGION_BYTES {
+        for [previous, next] in self.files().array_windows() {
+            bytes += previous.size;
+            if bytes >= REGION_BYTES
+                && let Some(border) = self.border_between(previous, next)
+            {
                 bytes = 0;
-                borders.insert(match file.family() {
-                    Family::Raw | Family::Collections => {
-                        RoutingKey::cut_before_raw(&self.first_key(file))
-                    }
-                    _ => RoutingKey::of_encoded(&self.first_key(file)),
-                });
+                borders.insert(border);
             }
-            bytes += file.size;
         }
         self.cluster.split(borders).await
     }
