@@ -113,6 +113,9 @@ async fn commands_accept_units_and_point_to_the_other_key_space() {
         until(line, async || printed(&cluster, line).await.contains(hint)).await;
     }
     assert_eq!(printed(&cluster, "get m").await, "");
+    let is_refused = async || cluster.ctl(&["scan", "--prefix", "m"]).status.code() == Some(1);
+    until("an empty scan fails", is_refused).await;
+    assert_eq!(cluster.ctl_ok(&["scan", "--prefix", "m", "--raw"]), "[]\n");
     cluster.assert_refused("region move raw", "add a store");
     cluster.assert_refused("region show 7", "there is no region 7");
     assert_eq!(

@@ -20,9 +20,15 @@ pub(super) enum KeySpace {
 impl KeySpace {
     /// Prints a hint if this space has a key in the range.
     pub(super) async fn suggest(self, global: &Global, lower: Bytes, upper: Bytes) {
-        if global.wants_json() {
-            return;
+        if !global.wants_json()
+            && let Some(hint) = self.hint(global, lower, upper).await
+        {
+            print_note(&hint);
         }
+    }
+
+    /// Returns a sentence that names a key of this space in the range, if one is found in time.
+    pub(super) async fn hint(self, global: &Global, lower: Bytes, upper: Bytes) -> Option<String> {
         let scan = Scan {
             lower,
             upper,
@@ -57,13 +63,11 @@ impl KeySpace {
                 }
             })
         };
-        if let Ok(Some(((key, _), kind, noun))) =
-            tokio::time::timeout(TIME_MAX, Box::pin(find)).await
-        {
-            let key = tinykv_records::text::escaped(&key);
-            print_note(&format!(
-                "{key} exists among the {kind} keys, which are separate: use `tinykv-ctl {noun}get` or `{noun}scan`"
-            ));
-        }
+        let found = tokio::time::timeout(TIME_MAX, Box::pin(find)).await;
+        let ((key, _), kind, noun) = found.ok()??;
+        let key = tinykv_records::text::escaped(&key);
+        Some(format!(
+            "{key} exists among the {kind} keys, which are separate: use `tinykv-ctl {noun}get` or `{noun}scan`"
+        ))
     }
 }

@@ -29,6 +29,9 @@ pub(crate) struct Scan {
     /// Print keys only
     #[arg(long)]
     keys_only: bool,
+    /// Accept an empty result even if the range has transactional keys
+    #[arg(long)]
+    raw: bool,
     #[command(flatten)]
     replica: Replica,
 }
@@ -76,11 +79,14 @@ impl Scan {
             }
         };
         let omitted = for_each(&self.replica.connect(global), request, print).await?;
-        if let Some((lower, upper)) = empty_range {
-            KeySpace::Transactional.suggest(global, lower, upper).await;
-        }
         if global.wants_json() {
             array.end();
+        }
+        if let Some((lower, upper)) = empty_range
+            && !self.raw
+            && let Some(hint) = KeySpace::Transactional.hint(global, lower, upper).await
+        {
+            return Err(Failure::Refused(hint));
         }
         omitted.check()
     }
