@@ -131,19 +131,12 @@ async fn assert_one_moment(placements: &[String], prefix: &str) {
 async fn a_backup_is_a_consistent_snapshot() {
     let cluster = cluster(3).await;
     let _writers = write(&cluster).await;
-    let mut pauses_us = Vec::new();
     for round in 0..12 {
-        let done = cluster.json("backup create b");
-        pauses_us.push(done["pause_us"].as_u64().expect("a number"));
+        let pause_us = cluster.json("backup create b")["pause_us"].as_u64();
+        assert!((Some(1)..Some(100_000)).contains(&pause_us), "{pause_us:?}");
         cluster.json(&format!("restore b --prefix k --to {round}/k"));
         assert_one_moment(&cluster.placements(), &format!("{round}/")).await;
     }
-    // A busy machine looks like distant stores, which get a longer limit.
-    pauses_us.sort_unstable();
-    assert!(
-        (1..80_000).contains(&pauses_us[0]) && pauses_us[11] < 2_000_000,
-        "{pauses_us:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -19,12 +19,18 @@ const PAUSE_LIMIT_MAX: Duration = Duration::from_secs(2);
 /// A pause takes one round trip, and may take this many.
 const PAUSE_ROUND_TRIPS_MAX: u32 = 3;
 
+/// The distance is the shortest of this many round trips, because a busy machine delays some.
+const PROBES_MAX: u32 = 5;
+
+/// The limit doubles after this many expired pauses. Fewer may be due to a passing load.
+const EXPIRIES_PER_DOUBLING: u32 = 8;
+
 /// The state that one attempt passes on to the next.
 #[derive(Debug)]
 pub(crate) struct Capture {
     /// The keys of the moment. `None` for a backup or a clone.
     range: Option<MomentRange>,
-    /// The number of pauses that have outlasted their limit. Each doubles the next limit.
+    /// The number of pauses that have outlasted their limit.
     expiries: u32,
 }
 
@@ -92,10 +98,7 @@ impl Capture {
         host: &dyn Host,
         moment: &ClusterSnapshot,
     ) -> Result<Vec<MomentResponse>, Error> {
-        // This step has no work to do, so it measures the distance of the farthest store.
-        let began = host.now();
-        moment.send_all(host, moment.request(Step::Keep)).await?;
-        let limit = pause_limit(host.now().saturating_sub(began), self.expiries);
+        let limit = pause_limit(round_trip(host, moment).await?, self.expiries);
 
         // All stores pause before any is captured, because a capture ends its store's pause (B3).
         let pause = MomentRequest {
@@ -177,9 +180,23 @@ fn covers(regions: &[Region], range: Bounds<'_>) -> bool {
         && !gaps.iter().any(|gap| gap.overlaps(&range))
 }
 
+/// Measures the distance of the farthest store, with a step that has no work to do.
+async fn round_trip(host: &dyn Host, moment: &ClusterSnapshot) -> Result<Duration, Error> {
+    let mut shortest = Duration::MAX;
+    for _ in 0..PROBES_MAX {
+        let began = host.now();
+        moment.send_all(host, moment.request(Step::Keep)).await?;
+        shortest = shortest.min(host.now().saturating_sub(began));
+        if pause_limit(shortest, 0) == PAUSE_LIMIT_MIN {
+            break;
+        }
+    }
+    Ok(shortest)
+}
+
 fn pause_limit(round_trip: Duration, expiries: u32) -> Duration {
     let usual = PAUSE_LIMIT_MIN.max(round_trip * PAUSE_ROUND_TRIPS_MAX);
-    let doubled = usual.saturating_mul(2_u32.saturating_pow(expiries));
+    let doubled = usual.saturating_mul(2_u32.saturating_pow(expiries / EXPIRIES_PER_DOUBLING));
     doubled.min(PAUSE_LIMIT_MAX)
 }
 
@@ -215,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_follows_the_distance_and_doubles_after_each_expiry() {
+    fn the_limit_follows_the_distance_and_doubles_after_repeated_expiries() {
         let limit = |ms, expiries| pause_limit(Duration::from_millis(ms), expiries).as_millis();
         assert_eq!(
-            [0, 1, 2, 5, 99].map(|it| limit(1, it)),
-            [80, 160, 320, 2_000, 2_000]
+            [0, 7, 8, 16, 40, 999].map(|it| limit(1, it)),
+            [80, 80, 160, 320, 2_000, 2_000]
         );
-        assert_eq!([0, 1, 2].map(|it| limit(300, it)), [900, 1_800, 2_000]);
+        assert_eq!([0, 8, 16].map(|it| limit(300, it)), [900, 1_800, 2_000]);
     }
 
     #[test]
