@@ -1,10 +1,12 @@
 //! `status` counts only backups that still exist.
 
+use tinykv_cluster::Node;
+
 use super::cluster;
 
 #[tokio::test]
 async fn status_forgets_removed_backups() {
-    let cluster = cluster(1).await;
+    let mut cluster = cluster(1).await;
     cluster.json("config set replica_count 1");
     let wait_for = |completed: bool, verified: bool| {
         cluster.poll_until(&["status"], |status| {
@@ -28,4 +30,16 @@ async fn status_forgets_removed_backups() {
     wait_for(true, true);
     cluster.json("backup schedule b --every 1h --keep 1 --yes");
     wait_for(true, false);
+
+    // A schedule does not replace a target that has vanished.
+    cluster.json("backup schedule --every 1s");
+    cluster.kill(Node::Store(0)).expect("killed");
+    let [target, moved] = ["b", "moved"].map(|it| cluster.log_dir().join(it));
+    std::fs::rename(&target, moved).expect("moved");
+    std::fs::create_dir(&target).expect("an empty mount point");
+    cluster.start(Node::Store(0)).expect("started");
+    cluster.poll_until(&["backup", "schedule"], |it| {
+        it.contains("check the volume")
+    });
+    assert_eq!(target.read_dir().expect("a directory").count(), 0);
 }

@@ -77,10 +77,8 @@ impl Backups {
             if leads_first_region(self.context.platform.as_ref())
                 && self.backup_slot.available_permits() > 0
                 && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await
-                && let Some(schedule) = answer
-                    .status
-                    .filter(|it| it.is_due)
-                    .and_then(|it| it.schedule)
+                && let Some(status) = answer.status.filter(|it| it.is_due)
+                && let Some(schedule) = status.schedule
                 && let Ok(turn) = Arc::clone(&self.backup_slot).try_acquire_owned()
             {
                 let request = StartRequest {
@@ -90,10 +88,14 @@ impl Backups {
                     without_settings: schedule.without_settings,
                     ..StartRequest::default()
                 };
-                if let Err(error) = self
-                    .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))
-                    .await
-                {
+                let begin = async {
+                    if status.completed_age_ms.is_some() {
+                        check_target_exists(&request.url).await?;
+                    }
+                    let keep = NonZeroUsize::new(schedule.keep as usize);
+                    self.begin(turn, &request, keep).await
+                };
+                if let Err(error) = begin.await {
                     self.report(request.url, 0, Some(&error)).await;
                 }
             }
@@ -277,6 +279,17 @@ impl Backup for Backups {
             .execute_moment_step(request.into_inner())
             .await
             .map(Response::new)
+    }
+}
+
+/// Fails if a schedule's target has vanished, as when its volume is not mounted. A backup would begin
+/// a new one on the store's own disk, and hide the loss.
+async fn check_target_exists(url: &str) -> Result<(), Error> {
+    match Location::open(url)?.check_claimed().await {
+        Err(Error::Refused(reason)) => Err(Error::Refused(format!(
+            "its target is not as it was, so check the volume; `backup create` begins a new target ({reason})"
+        ))),
+        outcome => outcome,
     }
 }
 
