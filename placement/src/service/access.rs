@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tinykv_access::{Change, Grant, Policy, SecretHash};
-use tinykv_keys::cluster_version::POLICY_FROM;
+use tinykv_keys::cluster_version::{POLICY_FROM, REMOVED_USERS_FROM};
 use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
@@ -16,9 +16,6 @@ use crate::state::{Command, Reply};
 
 /// Maximum number of steps in one policy change.
 const STEPS_MAX: usize = 1024;
-
-/// The cluster version from which a policy records its removed users.
-pub(super) const REMOVED_USERS_FROM: u32 = 10;
 
 #[tonic::async_trait]
 impl Access for Service {

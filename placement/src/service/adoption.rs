@@ -2,12 +2,12 @@
 
 use prost::Message;
 use tinykv_access::Policy;
+use tinykv_keys::cluster_version::REMOVED_USERS_FROM;
 use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
-use super::access::REMOVED_USERS_FROM;
 use super::archive::SKIP_MS_MAX;
 use super::configuration::decode;
 use super::{Service, plans};

@@ -5,14 +5,12 @@
 
 use std::net::IpAddr;
 
+use tinykv_keys::cluster_version::DEFAULT_HOST_FROM;
+
 use super::{State, StoreRecord};
 
 /// The level whose label has a default.
 pub(crate) const HOST_LEVEL: &str = "host";
-
-/// The cluster version from which commands see the default. An older member does not know it, and
-/// would accept or refuse other rules and drains than the rest of its group.
-const DEFAULT_IN_COMMANDS_FROM: u32 = 10;
 
 impl State {
     /// Returns a store's record with its default label, if `host` is one of the levels.
@@ -29,7 +27,7 @@ impl State {
     /// Returns the serving stores, with the labels by which all members judge a command.
     pub(super) fn labelled_stores(&self) -> Vec<StoreRecord> {
         let stores = self.serving_stores();
-        if self.cluster_version >= DEFAULT_IN_COMMANDS_FROM {
+        if self.cluster_version >= DEFAULT_HOST_FROM {
             stores.map(|it| self.with_default_host(it)).collect()
         } else {
             stores.cloned().collect()

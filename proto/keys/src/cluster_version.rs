@@ -118,3 +118,10 @@ pub const SCHEDULE_OPTIONS_FROM: u32 = 10;
 
 /// Restores that delay expiries.
 pub const EXPIRY_DELAY_FROM: u32 = 10;
+
+/// A policy records the users that were removed while authentication was disabled.
+pub const REMOVED_USERS_FROM: u32 = 10;
+
+/// Placement's commands see the default of the label `host`. An older member would accept or refuse
+/// other rules and drains than the rest of its group.
+pub const DEFAULT_HOST_FROM: u32 = 10;

@@ -19,7 +19,7 @@
 //! | 7 | 0.1.3 | a store that returns at another store's address; the bandwidth of moves; paged strings |
 //! | 8 | 0.1.4 | placement's record of its leaderships; the drain of a replaced store; the raised epoch of a recovered region |
 //! | 9 | 0.1.5 | an archive's fence and witnesses; the primary's users and settings on a standby; the share of backups; expected values with any expiry |
-//! | 10 | 0.2.0 | schedules of backups that read each region at its own time, or leave out users or settings |
+//! | 10 | 0.2.0 | schedules of backups that read each region at its own time, or leave out users or settings; restores that delay expiries; the names of removed users; the default label `host` in rules |
 //!
 //! # Raising the version
 //!
