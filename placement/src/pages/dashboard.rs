@@ -149,7 +149,7 @@ fn serve_events(
         pause: Duration::ZERO,
         _permit: _place,
     };
-    // The stream's last event tells the page why it has ended.
+    // The stream's last event gives the page the reason for its end.
     let events = stream::unfold(Some((page, session)), async |open| {
         let (mut page, session) = open?;
         let event = tokio::select! {

@@ -32,7 +32,7 @@ pub(crate) fn hosts_with_majorities(view: &ClusterModel, settings: &Settings) ->
         let label = |store: u64, level: &Level| {
             view.stores[&StoreId(store)].record.labels.get(level.name())
         };
-        // A missing label tells no stores apart.
+        // A missing label distinguishes no stores.
         let known = wider
             .iter()
             .filter(|level| stores.iter().all(|it| label(*it, level).is_some()));

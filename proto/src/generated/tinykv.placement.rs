@@ -679,7 +679,7 @@ pub struct OverviewResponse {
     /// Number of regions with at most half of their voters on stores that send heartbeats.
     #[prost(uint64, tag = "14")]
     pub regions_without_majority: u64,
-    /// The locations of the stores, by the broadest label in which they differ.
+    /// The locations of the stores, by the broadest label in which they differ, and then any other hosts with majorities.
     #[prost(message, repeated, tag = "15")]
     pub zones: ::prost::alloc::vec::Vec<Zone>,
     /// The latest refused registration of each store in the last ten minutes.
@@ -1053,7 +1053,7 @@ pub struct BackupSchedule {
     /// Number of newest backups to keep; 0 keeps all.
     #[prost(uint32, tag = "3")]
     pub keep: u32,
-    /// What the backups have. Placement derives these three from the next three, and ignores them in a change.
+    /// The contents of the backups. Placement derives these three from the next three, and ignores them in a change.
     #[prost(bool, tag = "4")]
     pub is_one_moment: bool,
     #[prost(bool, tag = "15")]

@@ -38,7 +38,7 @@ pub(super) enum Transport {
     Tls,
 }
 
-/// What a request may get, if its caller has the rights.
+/// The kind of response that a request may get, if its caller has the rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
     /// The response of a gRPC service.

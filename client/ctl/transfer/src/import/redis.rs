@@ -30,7 +30,7 @@ const SCAN_COUNT: &[u8] = b"128";
 
 const REFUSED: &str = "keys that cannot be imported";
 
-/// What follows if a server is written while it is read.
+/// The consequence of writes to a server while it is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnWrite {
     Fail,

@@ -27,7 +27,7 @@ pub(super) struct WriteCounters {
     calls: BTreeMap<String, u64>,
 }
 
-/// What two readings of the counters show.
+/// The result of comparing two readings of the counters.
 #[derive(Debug, PartialEq, Eq)]
 enum Activity<'a> {
     Unwritten,
