@@ -168,6 +168,12 @@ async fn a_clone_starts_from_a_consistent_snapshot_and_is_independent() {
     );
     assert_eq!(clone.count("k100", "k2").await.expect("read"), 100);
 
+    cluster.json("clone stop trial");
+    let log = cluster.json("clone list")[1]["log"].take();
+    let directory = cluster.log_dir().join(log.as_str().expect("a path"));
+    std::fs::write(directory.with_file_name("data/IDENTITY"), "damaged").expect("written");
+    cluster.assert_refused("clone start trial", "has exited");
+
     cluster.assert_refused("clone create trial", "clone `trial` already exists");
     cluster.assert_refused("clone create ../up", "the name of a clone must have");
     cluster.assert_refused(

@@ -12,13 +12,16 @@ use tinykv_console::global::Global;
 use tinykv_console::output;
 use tinykv_proto::backup::clones_client::ClonesClient;
 use tinykv_proto::backup::{CloneAction, CloneProcess, ManageRequest};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::processes::{self, Process};
 use crate::status::{fetch_overview, overview_with_regions};
 
 /// Timeout for a process to create its child, and for the clone to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for which a starting clone waits for a parent to list its children.
+const EXIT_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum CloneCommand {
@@ -119,7 +122,9 @@ impl CloneCommand {
         })?;
         manage_all(children.iter().map(|it| &it.host), &request(action, &name)).await?;
         let state = match action {
-            CloneAction::Start => return await_ready(&name, &first.address, global).await,
+            CloneAction::Start => {
+                return await_ready(&name, &first.address, &parents, global).await;
+            }
             CloneAction::Stop => "stopped",
             _ => "removed",
         };
@@ -180,10 +185,15 @@ async fn create(
         let _listed_otherwise =
             manage_all(parents.iter(), &request(CloneAction::Delete, name)).await;
     }
-    await_ready(name, &started?, global).await
+    await_ready(name, &started?, parents, global).await
 }
 
-async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), Failure> {
+async fn await_ready(
+    name: &str,
+    address: &str,
+    parents: &[Process],
+    global: &Global,
+) -> Result<(), Failure> {
     let (link, begun) = (
         Link::new_with(
             &[address],
@@ -208,6 +218,12 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
             Ok(clone) => clone.one_line(),
             Err(failure) => failure.to_string(),
         };
+        if let Some((parent, child)) = find_exited(name, parents).await {
+            return Err(Failure::Refused(format!(
+                "the process of clone {name} beside {} has exited: see {} there",
+                parent.name, child.log
+            )));
+        }
         if begun.elapsed() > START_TIMEOUT {
             return Err(Failure::Unreachable(format!(
                 "clone {name} is not ready ({state}): `clone list -o json` names its logs"
@@ -215,6 +231,22 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
         }
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Returns a process of a clone that is not running, and its parent. Slow parents are passed over.
+async fn find_exited<'a>(
+    name: &str,
+    parents: &'a [Process],
+) -> Option<(&'a Process, CloneProcess)> {
+    let request = &request(CloneAction::List, "");
+    let find = |parent| async move {
+        let children = timeout(EXIT_CHECK_TIMEOUT, manage(parent, request)).await;
+        let mut children = children.ok()?.ok()?.into_iter();
+        let child = children.find(|it| it.name == name && it.process_id == 0)?;
+        Some((parent, child))
+    };
+    let found = join_all(parents.iter().map(find)).await;
+    found.into_iter().flatten().next()
 }
 
 /// Lists the processes of all clones, sorted by clone name, with the placement driver first in each
