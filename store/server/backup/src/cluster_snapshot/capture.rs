@@ -16,14 +16,17 @@ use crate::{Error, Host, Region};
 const PAUSE_LIMIT_MIN: Duration = Duration::from_millis(80);
 const PAUSE_LIMIT_MAX: Duration = Duration::from_secs(2);
 
-/// A pause takes one round trip, and may take this many.
+/// Up to this round trip, a pause fits into the shortest limit.
+const NEAR_ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
+
+/// A pause takes one round trip. Between more distant stores, it may take this many.
 const PAUSE_ROUND_TRIPS_MAX: u32 = 3;
 
 /// The distance is the shortest of this many round trips, because a busy machine delays some.
 const PROBES_MAX: u32 = 5;
 
 /// The limit doubles after this many expired pauses. Fewer may be due to a passing load.
-const EXPIRIES_PER_DOUBLING: u32 = 8;
+const EXPIRIES_PER_DOUBLING: u32 = 32;
 
 /// The state that one attempt passes on to the next.
 #[derive(Debug)]
@@ -187,7 +190,7 @@ async fn round_trip(host: &dyn Host, moment: &ClusterSnapshot) -> Result<Duratio
         let began = host.now();
         moment.send_all(host, moment.request(Step::Keep)).await?;
         shortest = shortest.min(host.now().saturating_sub(began));
-        if pause_limit(shortest, 0) == PAUSE_LIMIT_MIN {
+        if shortest <= NEAR_ROUND_TRIP_MAX {
             break;
         }
     }
@@ -195,7 +198,11 @@ async fn round_trip(host: &dyn Host, moment: &ClusterSnapshot) -> Result<Duratio
 }
 
 fn pause_limit(round_trip: Duration, expiries: u32) -> Duration {
-    let usual = PAUSE_LIMIT_MIN.max(round_trip * PAUSE_ROUND_TRIPS_MAX);
+    let usual = if round_trip <= NEAR_ROUND_TRIP_MAX {
+        PAUSE_LIMIT_MIN
+    } else {
+        round_trip * PAUSE_ROUND_TRIPS_MAX
+    };
     let doubled = usual.saturating_mul(2_u32.saturating_pow(expiries / EXPIRIES_PER_DOUBLING));
     doubled.min(PAUSE_LIMIT_MAX)
 }
@@ -235,10 +242,10 @@ mod tests {
     fn the_limit_follows_the_distance_and_doubles_after_repeated_expiries() {
         let limit = |ms, expiries| pause_limit(Duration::from_millis(ms), expiries).as_millis();
         assert_eq!(
-            [0, 7, 8, 16, 40, 999].map(|it| limit(1, it)),
+            [0, 31, 32, 64, 160, 9_999].map(|it| limit(70, it)),
             [80, 80, 160, 320, 2_000, 2_000]
         );
-        assert_eq!([0, 8, 16].map(|it| limit(300, it)), [900, 1_800, 2_000]);
+        assert_eq!([0, 32, 64].map(|it| limit(300, it)), [900, 1_800, 2_000]);
     }
 
     #[test]
