@@ -187,7 +187,7 @@ impl Mirror {
         } else if writers == Writers::Running {
             return None;
         }
-        match Contents::export(&self.ctl, &format!("--prefix {PREFIX}")).await {
+        match Contents::export(&self.ctl, &format!("--raw --prefix {PREFIX}")).await {
             Ok(exported) => {
                 let difference = exported.without_elements().difference(&self.contents)?;
                 Some(format!("W2: {difference}"))

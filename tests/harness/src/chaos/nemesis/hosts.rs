@@ -47,7 +47,7 @@ pub(super) async fn vanish(scene: &mut FaultContext<'_>) -> Result<(), Box<dyn E
         .await?
         .stores
         .len();
-    let keys = neighbour.ctl_ok(&["export"]) + &neighbour.ctl_ok(&["export", "--txn"]);
+    let keys = neighbour.ctl_ok(&["export", "--raw"]) + &neighbour.ctl_ok(&["export", "--txn"]);
     if stores == 1 && keys.is_empty() {
         Ok(())
     } else {
