@@ -12,6 +12,12 @@ async fn no_key_expires_early_after_a_pause_of_the_source() {
     };
     source.json("archive start a");
     clock.set(0).expect("written");
+    source.json("config set replica_count 1");
+    // A process sees the step up to a second later.
+    source.poll_until(&["status"], |status| {
+        let status: serde_json::Value = serde_json::from_str(status).expect("JSON");
+        status["clock_ahead_ms"].as_i64() > Some(3_000_000)
+    });
     let mut redis = Connection::open(&source.resp()[0]).expect("a connection");
     for line in [
         "SET string v EX 1800",
