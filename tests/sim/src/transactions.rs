@@ -223,9 +223,10 @@ impl Bank {
         }
     }
 
-    /// Returns whether a client program runs and is not closing.
+    /// Returns whether a client program or the watchers' own writers run, and are not closing.
     pub(super) fn has_open_program(&self) -> bool {
-        self.program.is_some() && !self.net.is_closing()
+        let source = self.feeds.as_ref().map(|it| it.source);
+        (self.program.is_some() || source == Some(Source::Writers)) && !self.net.is_closing()
     }
 
     /// Stops the tellers, and starts the audit that determines each transaction's outcome.
