@@ -48,7 +48,7 @@ pub(crate) struct Follow {
     /// a promotion then leaves the primary running
     #[arg(long, value_name = "TIME")]
     until: Option<PastTime>,
-    /// Wait until the standby has all that is archived by now [default]
+    /// Wait until the standby has all that is archived by now (the default)
     #[arg(long)]
     wait: bool,
     /// Return while the standby is still loading

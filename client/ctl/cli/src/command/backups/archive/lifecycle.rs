@@ -28,7 +28,7 @@ pub(crate) struct Start {
     url: String,
     #[command(flatten)]
     options: Options,
-    /// Wait until the archive can be restored [default]
+    /// Wait until the archive can be restored (the default)
     #[arg(long)]
     wait: bool,
     /// Return while the first base is still being written

@@ -7,19 +7,19 @@ use tinykv_proto::placement::BackupSchedule;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Contents {
-    /// Capture the raw keys of all regions at one moment, by pausing writes for about a round trip [default]
+    /// Capture the raw keys of all regions at one moment, by pausing writes for about a round trip (the default)
     #[arg(long, conflicts_with = "per_region")]
     one_moment: bool,
     /// Capture the raw keys of each region at its own time; a write to several regions may be saved in part
     #[arg(long)]
     per_region: bool,
-    /// Include users with their password hashes, roles, and whether authentication is enabled [default]
+    /// Include users with their password hashes, roles, and whether authentication is enabled (the default)
     #[arg(long, conflicts_with = "without_users")]
     with_users: bool,
     /// Leave the users out
     #[arg(long)]
     without_users: bool,
-    /// Include the cluster's settings, placement rules and kept prefixes [default]
+    /// Include the cluster's settings, placement rules and kept prefixes (the default)
     #[arg(long, conflicts_with = "without_settings")]
     with_settings: bool,
     /// Leave the settings out

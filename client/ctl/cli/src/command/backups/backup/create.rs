@@ -23,7 +23,7 @@ pub(crate) struct Create {
     /// Leave out the keys whose region has no majority or no good replica, and name them; implies --per-region
     #[arg(long, conflicts_with = "one_moment")]
     skip_unavailable: bool,
-    /// Wait until the backup is complete, and show the progress [default]
+    /// Wait until the backup is complete, and show the progress (the default)
     #[arg(long)]
     wait: bool,
     /// Return once the moment is fixed; the backup can still fail, or start again from a later moment
