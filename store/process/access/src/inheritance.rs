@@ -1,7 +1,7 @@
 //! The policy of a clone, which begins as a copy of its original's.
 //!
-//! A clone keeps an inherited user, role, grant or secret only while the original has it (P8). What the
-//! clone has added stays, and what the original adds does not reach it. The original's administrators
+//! A clone keeps an inherited user, role, grant or secret only while the original has it (P8). The
+//! clone keeps its own additions, and gets none of the original's. The original's administrators
 //! are the exception, so that a removal never leaves the clone without one.
 
 #[cfg(test)]

@@ -180,7 +180,7 @@ impl Session {
     }
 
     /// Waits until `check` fails, and returns its denial. It runs at once, and after each change of the
-    /// policy. A stream ends with this future, because it may stay idle for ever (P7).
+    /// policy. A stream ends with this future, because it may stay idle indefinitely (P7).
     pub async fn await_denial(&self, check: impl Fn(&Session) -> Result<(), Denial>) -> Denial {
         let mut changes = self.guard.policy_changes();
         loop {

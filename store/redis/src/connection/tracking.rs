@@ -48,7 +48,7 @@ impl Connection<'_> {
     }
 
     /// Empties the client's cache if the caller has lost a grant. It hears no more of those keys, and
-    /// would otherwise serve their old values for ever.
+    /// would otherwise serve their old values indefinitely.
     pub(super) fn check_tracked_grants(&mut self) {
         if let Some(before) = &mut self.invalidations.readable
             && self.caller.guard().has_tls()

@@ -12,7 +12,7 @@ use tinykv_store::process::services::Services;
 use tinykv_store::serve::call;
 use tonic::Status;
 
-/// The response to a step of a moment that the store refuses for good. It is no valid message.
+/// The response to a step of a moment that the store refuses permanently. It is not a valid message.
 pub(crate) const MOMENT_REFUSED: &[u8] = &[u8::MAX];
 
 /// An encoded request to a store, or its encoded response.
