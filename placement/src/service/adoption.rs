@@ -8,7 +8,6 @@ use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
-use super::archive::SKIP_MS_MAX;
 use super::configuration::decode;
 use super::{Service, plans};
 use crate::archive::record;
@@ -16,8 +15,9 @@ use crate::collection::physical_ms;
 use crate::leadership::Leadership;
 use crate::state::{Adoption, Caller, Command, Reply};
 
-/// An archive that is further ahead of this cluster's time gets a warning.
-const LEAD_MS_MAX: u64 = 60_000;
+/// Maximum difference between the primary's time and this cluster's, unless a promotion is forced. It is above
+/// the lead of timestamps after a failover, and above the error of clocks that are kept in step.
+const DIFFERENCE_MS_MAX: u64 = 10_000;
 
 /// A plan, and the commands that execute it.
 pub(super) struct PlannedAdoption {
@@ -74,10 +74,10 @@ impl Service {
         let mut obstacle =
             obstacle.map(|it| it + "; --without-users keeps this cluster's own users");
         match self.clock_problem(&record) {
-            Some((SKIP_MS_MAX.., text)) if !choices.is_forced => {
-                obstacle = Some(format!("{text}; check both clocks, or give --force"));
+            Some(problem) if !choices.is_forced => {
+                obstacle = Some(format!("{problem}; --force accepts that"));
             }
-            problem => adoption.warnings.extend(problem.map(|it| it.1)),
+            problem => adoption.warnings.extend(problem),
         }
 
         let (commands, changes) = adoption.steps.into_iter().unzip();
@@ -127,17 +127,38 @@ impl Service {
         })
     }
 
-    /// Returns the lead of the standby's cut over this cluster's time, and its description, if it matters.
-    fn clock_problem(&self, record: &Record) -> Option<(u64, String)> {
-        let lead_ms = physical_ms(record.cut?.timestamp).checked_sub(self.group().time_ms())?;
-        let lead = match lead_ms / 60_000 {
-            minutes @ ..120 => format!("{minutes} min"),
-            minutes => format!("{} h", minutes / 60),
-        };
-        let text = format!(
-            "the archive is {lead} ahead of this cluster's clock, so keys would expire that much early, and abandoned locks that much late"
-        );
-        (lead_ms > LEAD_MS_MAX).then_some((lead_ms, text))
+    /// Describes a difference between the times of the two clusters that would make keys expire early.
+    ///
+    /// Expiries are in the primary's time, and a promoted standby compares them with its own.
+    fn clock_problem(&self, record: &Record) -> Option<String> {
+        let (cut, group) = (record.cut?, self.group());
+        let (cut_ms, own_ms) = (physical_ms(cut.timestamp), group.time_ms());
+        let lead_ms = cut_ms.saturating_sub(own_ms);
+        if lead_ms > DIFFERENCE_MS_MAX {
+            let lead = rounded(lead_ms);
+            return Some(format!(
+                "the archive is {lead} ahead of this cluster's clock, so new keys would expire that much early, and abandoned locks that much late: check both clocks"
+            ));
+        }
+
+        // A cut may be of any age, so only its distance from the primary's wall clock shows a lag.
+        let own_lag_ms = (group.wall_clock().as_millis() as u64).saturating_sub(own_ms);
+        let lag_ms = cut.wall_ms.saturating_sub(cut_ms + own_lag_ms);
+        (lag_ms > DIFFERENCE_MS_MAX).then(|| {
+            format!(
+                "the primary's time is {} behind its wall clock, so keys would expire that much early here: wait until it has caught up, or use `restore --at latest`, which keeps their time to live",
+                rounded(lag_ms)
+            )
+        })
+    }
+}
+
+/// Formats a number of milliseconds in one unit.
+fn rounded(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
     }
 }
 

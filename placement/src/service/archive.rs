@@ -22,7 +22,7 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum distance by which timestamps skip ahead, unless a promotion is forced. Locks do not expire until
 /// the clock has caught up.
-pub(super) const SKIP_MS_MAX: u64 = 24 * 3_600_000;
+const SKIP_MS_MAX: u64 = 24 * 3_600_000;
 
 impl Service {
     pub(super) async fn change_archive(

@@ -30,7 +30,7 @@ pub(crate) struct Promote {
     url: Option<String>,
     #[command(flatten)]
     options: Options,
-    /// Promote even if the archive is lost or has a gap; also reopens a former primary
+    /// Promote even if the archive is lost or has a gap, or the clocks differ; also reopens a former primary
     #[arg(long)]
     force: bool,
     /// Confirm the promotion
