@@ -11,9 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use prost::Message;
 use tinykv_env::Env;
 
 use crate::failure::Failure;
+
+/// The file in which a store keeps its copy of placement's state, as a `SavedState`.
+pub const STATE_COPY_FILE: &str = "PLACEMENT";
 
 /// Suffix of the temporary file that atomically replaces another file.
 pub(super) const TEMP_SUFFIX: &str = ".new";
@@ -80,6 +84,13 @@ impl MetadataFiles {
         Ok(body)
     }
 
+    /// Reads a file with a hexadecimal message. A missing file gives the default message.
+    pub fn read_message<M: Message + Default>(&self, name: &'static str) -> Result<M, FileError> {
+        let text = self.read(name)?.unwrap_or_default();
+        let message = from_hex(&text).and_then(|bytes| M::decode(&bytes[..]).ok());
+        message.ok_or_else(|| FileError::Damaged(self.dir.join(name)))
+    }
+
     /// Reads a file without a checksum. Returns `None` if it does not exist.
     pub fn read_unchecked(&self, name: &'static str) -> io::Result<Option<Vec<u8>>> {
         let bytes = read_whole(self.env.as_ref(), &self.dir.join(name))?;
@@ -92,6 +103,11 @@ impl MetadataFiles {
     /// Replaces a file, and appends a checksum.
     pub fn write(&self, name: &'static str, body: &str) -> io::Result<()> {
         self.write_unchecked(name, with_checksum(body))
+    }
+
+    /// Replaces a file with a hexadecimal message.
+    pub fn write_message(&self, name: &'static str, message: &impl Message) -> io::Result<()> {
+        self.write(name, &to_hex(&message.encode_to_vec()))
     }
 
     /// Replaces a file, unless it is known to hold these bytes.
@@ -160,6 +176,18 @@ pub fn lost_part(cause: &dyn Display) -> Failure {
         "{cause}; mount the right volume, or else move the whole data directory away, and this \
          process joins with an empty one"
     ))
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .filter_map(|it| char::from_digit(it.into(), 16))
+        .collect()
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 fn closed_error() -> io::Error {

@@ -8,12 +8,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use prost::Message;
 use tinykv_process::identity::MetadataFiles;
 use tinykv_proto::pdpb::ClusterRole;
 use tokio::sync::watch;
-
-use super::state_copy::{read_message, to_hex};
 
 const FILE: &str = "ROLE";
 
@@ -29,7 +26,7 @@ pub(crate) struct RoleFile {
 
 impl RoleFile {
     pub(crate) fn open(files: &Arc<MetadataFiles>) -> RoleFile {
-        let role: ClusterRole = read_message(files, FILE).unwrap_or_else(|failure| {
+        let role: ClusterRole = files.read_message(FILE).unwrap_or_else(|failure| {
             tracing::warn!("cannot read the role of the cluster: {failure}");
             ClusterRole::default()
         });
@@ -94,8 +91,8 @@ impl RoleFile {
 
     /// Writes the file. Blocks on disk I/O.
     pub(crate) fn save(&self) -> io::Result<()> {
-        let text = to_hex(&self.role.borrow().encode_to_vec());
-        self.files.write(FILE, &text)
+        let role = self.role.borrow().clone();
+        self.files.write_message(FILE, &role)
     }
 
     fn change(&self, change: impl FnOnce(&mut ClusterRole)) {

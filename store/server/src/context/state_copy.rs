@@ -9,12 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prost::Message;
-use tinykv_process::identity::{FileError, MetadataFiles};
+use tinykv_process::identity::{MetadataFiles, STATE_COPY_FILE};
 use tinykv_proto::pdpb::{StateMark, StoreHeartbeatResponse};
 use tinykv_proto::rebuild::{Report, SavedState};
-
-const FILE: &str = "PLACEMENT";
 
 /// The file is rewritten when the timestamp bound that it predicts is this far off. The bound rises
 /// in smaller steps, so an idle store writes nothing.
@@ -42,7 +39,7 @@ struct Contents {
 
 impl StateCopyFile {
     pub(crate) fn open(files: &Arc<MetadataFiles>) -> StateCopyFile {
-        let state = read_message(files, FILE).unwrap_or_else(|failure| {
+        let state = files.read_message(STATE_COPY_FILE).unwrap_or_else(|failure| {
             tracing::warn!("cannot read the copy of placement's state: {failure}");
             SavedState::default()
         });
@@ -120,8 +117,7 @@ impl StateCopyFile {
             contents.is_dirty = false;
             contents.state.clone()
         };
-        let text = to_hex(&state.encode_to_vec());
-        let written = self.files.write(FILE, &text);
+        let written = self.files.write_message(STATE_COPY_FILE, &state);
         let mut contents = self.contents.lock();
         contents.is_dirty |= written.is_err();
         contents.is_saving = false;
@@ -154,28 +150,6 @@ impl StateCopyFile {
 
 fn predicted_bound_ms(state: &SavedState, wall_clock_ms: u64) -> u64 {
     state.timestamp_bound_ms + wall_clock_ms.saturating_sub(state.wall_clock_ms)
-}
-
-/// Reads a file with a hexadecimal message. A missing file gives the default message.
-pub(crate) fn read_message<M: Message + Default>(
-    files: &MetadataFiles,
-    name: &'static str,
-) -> Result<M, FileError> {
-    let text = files.read(name)?.unwrap_or_default();
-    let message = from_hex(&text).and_then(|bytes| M::decode(&bytes[..]).ok());
-    message.ok_or_else(|| FileError::Damaged(files.dir().join(name)))
-}
-
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|it| char::from_digit(it.into(), 16))
-        .collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 fn to_millis(time: Duration) -> u64 {

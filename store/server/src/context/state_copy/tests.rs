@@ -88,7 +88,7 @@ fn an_unfinished_replacement_survives_a_restart() {
 fn a_damaged_file_counts_as_missing() {
     let env = SimEnv::new(1);
     for text in ["0", "zz", "ff", "aé0"] {
-        write_checked(&env, Path::new(""), FILE, text).expect("written");
+        write_checked(&env, Path::new(""), STATE_COPY_FILE, text).expect("written");
         assert_eq!(open(&env).mark().revision, 0);
     }
 }
