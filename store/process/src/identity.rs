@@ -24,7 +24,9 @@ use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
 use tinykv_mutants::{Mutant, planted};
 
-pub use files::{FileError, MetadataFiles, STATE_COPY_FILE, lost_part, read_checked, write_checked};
+pub use files::{
+    FileError, MetadataFiles, STATE_COPY_FILE, lost_part, read_checked, write_checked,
+};
 pub use record::IdentityRecord;
 pub use registrations::Registrations;
 pub use starts::{STARTS_MAX, Start, StartHistory};

@@ -1,7 +1,7 @@
 //! No copy of a key expires early, also if its cluster's time lagged behind the wall clock.
 
 use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, FakeClock};
+use tinykv_cluster::{Cluster, FakeClock, Node, scenario};
 
 use super::{await_archive, await_cut, cluster, cluster_with_clock};
 
@@ -53,7 +53,7 @@ fn assert_time_left(target: &Cluster, from: &str) {
 #[tokio::test]
 async fn no_key_expires_early_after_a_pause_of_the_source() {
     let (source, target) = tokio::join!(paused_cluster(), cluster(1));
-    let Some((_clock, source)) = source else {
+    let Some((_clock, mut source)) = source else {
         return;
     };
     source.json("backup create b");
@@ -65,6 +65,14 @@ async fn no_key_expires_early_after_a_pause_of_the_source() {
         assert_eq!(target.json(&restore)["new"], 3, "{from}");
         assert_time_left(&target, from);
     }
+
+    let store = Node::Store(0);
+    scenario::stop(&mut source, store).await.expect("stopped");
+    let (dir, file) = (source.data_dir(store), source.log_dir().join("keys.jsonl"));
+    let (dir, file) = (dir.to_string_lossy(), file.to_string_lossy());
+    source.ctl_ok(&["export", "--data-dir", &dir, "--file", &file]);
+    target.ctl_ok(&["import", &file]);
+    assert_time_left(&target, "the stopped store");
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! * `overlay`, `pages`: an environment that opens a directory without modifying it.
 //! * `replay`: reapplies the entries that were applied but not flushed.
+//! * `clock`: relates expiries to the wall clock.
 //! * `pieces`: assigns each key to the region it is read from. Pure.
 //! * `transactions`, `collections`: read transactional keys and Redis's collections.
 //! * [`StoppedStore`]: combines these and reports damage.
@@ -11,6 +12,7 @@
 //! data is skipped and reported. If a table is damaged, older data that it may have replaced or
 //! removed is hidden. If the log is damaged, a region is shown as it was before the damaged entry.
 
+mod clock;
 mod collections;
 mod decision;
 mod overlay;
@@ -121,7 +123,10 @@ pub struct StoppedStore {
     regions: Vec<RegionState>,
     /// Whether there may be regions whose states are lost.
     has_unknown_regions: bool,
+    /// The cluster's time, had it kept running.
     now: PlacementTime,
+    /// The distance by which that time is behind the wall clock.
+    clock_lag_ms: u64,
     _engine: Option<Engine>,
     _lock: Box<dyn DirLock>,
 }
@@ -162,7 +167,8 @@ impl StoppedStore {
             // Data of removed peers may not have been dropped yet.
             regions.retain(|state| replicas.contains_key(&state.region.id));
         }
-        let now = env.wall_clock().as_millis();
+        let wall_ms = u64::try_from(env.wall_clock().as_millis()).unwrap_or(u64::MAX);
+        let clock_lag_ms = clock::read_lag_ms(env, dir);
         Ok(StoppedStore {
             dir: dir.to_owned(),
             record,
@@ -173,7 +179,8 @@ impl StoppedStore {
             losses,
             replicas,
             regions,
-            now: PlacementTime(u64::try_from(now).unwrap_or(u64::MAX)),
+            now: PlacementTime(wall_ms.saturating_sub(clock_lag_ms)),
+            clock_lag_ms,
             _engine: engine,
             _lock: lock,
         })

@@ -11,7 +11,7 @@ use tinykv_keys::Database;
 use tinykv_machine::space;
 use tinykv_proto::backup::{Cursor, Family, File, Pair, RestoreFileRequest};
 use tinykv_replica::RegionState;
-use tinykv_types::portable::{Chunk, Element};
+use tinykv_types::portable::{Chunk, convert_expiries};
 
 use super::pairs::is_internal;
 
@@ -141,12 +141,7 @@ fn delay_expiries(pair: &mut Pair, family: Family, delay_ms: u64) {
     if family == Family::Collections
         && let Some(mut chunk) = Chunk::decode(&pair.value)
     {
-        chunk.expires_at = chunk.expires_at.map(delay);
-        for element in &mut chunk.elements {
-            if let Element::Field { expires_at, .. } = element {
-                *expires_at = expires_at.map(delay);
-            }
-        }
+        convert_expiries(&mut chunk, &delay);
         pair.value = chunk.encode();
     }
 }

@@ -39,10 +39,12 @@ struct Contents {
 
 impl StateCopyFile {
     pub(crate) fn open(files: &Arc<MetadataFiles>) -> StateCopyFile {
-        let state = files.read_message(STATE_COPY_FILE).unwrap_or_else(|failure| {
-            tracing::warn!("cannot read the copy of placement's state: {failure}");
-            SavedState::default()
-        });
+        let state = files
+            .read_message(STATE_COPY_FILE)
+            .unwrap_or_else(|failure| {
+                tracing::warn!("cannot read the copy of placement's state: {failure}");
+                SavedState::default()
+            });
         StateCopyFile {
             files: Arc::clone(files),
             contents: Mutex::new(Contents {

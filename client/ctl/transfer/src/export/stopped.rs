@@ -12,7 +12,7 @@ use tinykv_console::output::{self, Output};
 use tinykv_offline::{Damage, OfflineError, StoppedStore};
 use tinykv_records::UtcTime;
 use tinykv_records::text::{Format, escaped};
-use tinykv_types::portable::Chunk;
+use tinykv_types::portable::{Chunk, convert_expiries};
 
 use super::raw::Destination;
 use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
@@ -150,22 +150,24 @@ fn copy_value(
     value: &StoredValue,
     batches: &mut BatchWriter<'_>,
 ) -> Result<Option<String>, CopyError> {
+    let expires_at = value.expires_at.map(|it| store.to_wall_time(it));
     if let Some(head) = value.paged {
         let name = format!("the string `{}`", escaped(key));
         let Some(string) = store.read_string(key, head).map_err(copy_error)? else {
             return Ok(Some(format!("{name}, which is damaged")));
         };
-        batches.add(key, &string, value.expires_at.map(UtcTime::from))?;
+        batches.add(key, &string, expires_at.map(UtcTime::from))?;
         return unfinished_change(store, key, &name);
     }
     let Some(kind) = value.collection.map(|it| it.kind) else {
-        batches.add(key, &value.payload, value.expires_at.map(UtcTime::from))?;
+        batches.add(key, &value.payload, expires_at.map(UtcTime::from))?;
         return Ok(None);
     };
     let (mut offset, name) = (0, || format!("the {} `{}`", kind.name(), escaped(key)));
-    while let Some(chunk) = store.read_chunk(key, value, offset).map_err(copy_error)? {
+    while let Some(mut chunk) = store.read_chunk(key, value, offset).map_err(copy_error)? {
         let is_last = chunk.is_last;
         offset = chunk.end();
+        convert_expiries(&mut chunk, &|it| store.to_wall_time(it));
         batches.add_chunk(key, chunk)?;
         if is_last {
             return unfinished_change(store, key, &name());
@@ -174,7 +176,7 @@ fn copy_value(
     // An empty last record keeps the file valid for an import.
     let end = Chunk {
         kind,
-        expires_at: value.expires_at,
+        expires_at,
         offset,
         is_last: true,
         elements: Vec::new(),
