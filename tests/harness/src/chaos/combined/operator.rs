@@ -103,7 +103,7 @@ impl Run<'_> {
             self.count("upgrades");
         }
 
-        // In the older release, a standby with a schedule is unhealthy.
+        // The primary keeps its schedule of the older release, and the standby gets one of the new.
         let standby = self.sites.standby();
         let schedule = self
             .sites

@@ -143,9 +143,9 @@ impl Sites {
         }
         primary.run(&backup_schedule(self.primary)).await?;
 
-        // In 0.1.4, an archive has users and settings only on request.
+        // The older release waits only on request.
         let archive = self.archive_url();
-        let line = format!("archive start {archive} --with-users --with-settings --wait");
+        let line = format!("archive start {archive} --wait");
         primary.until_done(line).await?;
         let line = format!("standby follow {archive} --wait");
         self.operator(self.standby()).until_done(line).await?;
