@@ -85,7 +85,11 @@ impl Raft {
     pub fn may_tick_slowly(&self, is_absent: impl Fn(PeerId) -> bool) -> bool {
         match &self.role_state {
             RoleState::Follower => {
+                // A leader that is no longer a voter neither leads nor campaigns. If its last messages
+                // are lost, only this peer's timer starts an election.
+                let is_voter = |peer| self.configuration.is_voter(peer);
                 self.is_bound_to_leader()
+                    && self.leader.is_some_and(is_voter)
                     && self.configuration.contains(self.config.id)
                     && !self.doubts_leader()
                     && self.wake_at.is_none()

@@ -212,6 +212,21 @@ pub enum PeerBody {
     Merge(MergeMessage),
 }
 
+impl PeerBody {
+    /// Returns whether the sender takes the receiver for its leader, and would notice a mistake only
+    /// slowly. A late append can bind a follower after its leader has sent `Disown`.
+    pub(crate) fn relies_on_leader(&self) -> bool {
+        match self {
+            PeerBody::Raft(Message {
+                body: MessageBody::AppendReply(reply),
+                ..
+            }) => reply.support.is_some(),
+            PeerBody::Hibernation(HibernationMessage::Wake) => true,
+            _ => false,
+        }
+    }
+}
+
 /// A message between peers about a merge. It may be lost and is resent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MergeMessage {
@@ -349,8 +364,8 @@ pub enum HibernationMessage {
     },
     /// Asks the leader to wake and send heartbeats, because the group received a request.
     Wake,
-    /// Notifies a follower that it must not wait for the sender. Sent in reply to `Wake` by a peer
-    /// that is not the leader, and by a leader that cannot continue.
+    /// Notifies a follower that it must not wait for the sender. Sent by a leader that cannot
+    /// continue, and by any other peer to a follower that still relies on it.
     Disown,
 }
 

@@ -178,12 +178,11 @@ impl<S: StateMachine> Replica<S> {
                     self.raft.hibernate();
                 }
             }
-            HibernationMessage::Wake if self.is_leader() => {
-                self.raft.wake(run.now);
-                self.raft.send_heartbeats();
-            }
             HibernationMessage::Wake => {
-                self.send_hibernation(from, HibernationMessage::Disown, run)
+                if self.is_leader() {
+                    self.raft.wake(run.now);
+                    self.raft.send_heartbeats();
+                }
             }
             HibernationMessage::Disown => {
                 if !self.is_leader() && self.raft.leader() == Some(from.id) {

@@ -186,12 +186,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Sends dismissals to removed peers. A peer that misses its dismissal sends a
-    /// [`PeerBody::Probe`], unless it is hibernating. The dismissal is therefore repeated before
-    /// the group hibernates, and a former leader sends `Disown` so that the peer stops waiting for
-    /// it.
+    /// [`PeerBody::Probe`], unless it is hibernating or bound. The dismissal is therefore repeated
+    /// before the group hibernates. A former leader sends `Disown`, also to the peers that it could
+    /// not dismiss yet, so that they stop waiting for it.
     pub(super) fn notify_removed_peers(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
-            self.dismissing.clear();
+            self.dismissed.append(&mut self.dismissing);
             for removed in std::mem::take(&mut self.dismissed) {
                 self.send_hibernation(removed, HibernationMessage::Disown, run);
             }

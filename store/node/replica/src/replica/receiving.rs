@@ -40,10 +40,10 @@ impl<S: StateMachine> Replica<S> {
             self.on_merged_elsewhere(into, run);
             return Ok(());
         }
+        if message.body.relies_on_leader() && !self.is_leader() {
+            self.send_hibernation(message.from, HibernationMessage::Disown, run);
+        }
         if self.lifecycle.is_damaged() {
-            if let PeerBody::Hibernation(HibernationMessage::Wake) = message.body {
-                self.on_hibernation_message(message.from, HibernationMessage::Wake, run);
-            }
             // Remember the sender as a target for membership probes.
             self.remember_non_member(message.from);
             return Err(DropReason::OutOfService);

@@ -296,18 +296,18 @@ impl<S: StateMachine> Shard<S> {
             }
             Err(reason) => {
                 match message.body {
-                    PeerBody::Hibernation(HibernationMessage::Wake) => {
-                        self.send_disown(message, run)
-                    }
-                    PeerBody::Merge(_) => {}
+                    PeerBody::Hibernation(HibernationMessage::Wake) | PeerBody::Merge(_) => {}
                     _ => self.reply_merged(&message, run),
+                }
+                if message.body.relies_on_leader() {
+                    self.send_disown(message, run);
                 }
                 run.drop_message(group, from, reason);
             }
         }
     }
 
-    /// Answers a `Wake` for an absent peer with `Disown`, so that the sender stops waiting for it.
+    /// Answers a message for an absent peer with `Disown`, so that the sender stops waiting for it.
     fn send_disown(&self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         if message.to.store == self.config.store {
             run.effects.messages.push(PeerMessage {

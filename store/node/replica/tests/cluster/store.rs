@@ -84,6 +84,8 @@ pub(crate) struct Store {
     /// Durable batches not yet reported to the shard, with the time of the report.
     notices: VecDeque<(u64, PersistToken)>,
     liveness: StoreLiveness,
+    /// Whether leaders rely on the support of other stores.
+    uses_support: bool,
     /// The number of groups that began to hibernate here, and the number currently hibernating.
     pub(crate) slept: usize,
     hibernating: usize,
@@ -125,6 +127,7 @@ impl Store {
             flush_wanted: false,
             notices: VecDeque::new(),
             liveness: StoreLiveness::new(0, LivenessConfig::default()),
+            uses_support: false,
             slept: 0,
             hibernating: 0,
             children_waited: 0,
@@ -133,6 +136,12 @@ impl Store {
         };
         store.start(0, &mut Outbox::default());
         store
+    }
+
+    /// Restarts a store that has no peers yet, with support between stores.
+    pub(crate) fn use_support(&mut self) {
+        self.uses_support = true;
+        self.start(0, &mut Outbox::default());
     }
 
     /// Returns the local monotonic time. Each store's clock has its own offset and rate.
@@ -150,6 +159,7 @@ impl Store {
         let mut config = ShardConfig::new(self.id, self.random.next());
         config.checks_short_path = true;
         config.observe = true;
+        config.uses_support = self.uses_support;
         config.hibernate_after_ticks = self.habits.hibernate_after;
         self.liveness = StoreLiveness::new(self.starts, LivenessConfig::default());
         config.log_bytes_max = self.habits.log_bytes_max;
@@ -264,6 +274,12 @@ impl Store {
             .extend(news.lost.into_iter().map(Event::StoreLost));
         let fresh = news.fresh.into_iter().map(Event::StoreFresh);
         self.inbox.extend(fresh);
+        for (store, change) in news.support {
+            self.inbox.push(Event::Support(store, change));
+        }
+        if !news.commits.is_empty() {
+            self.inbox.push(Event::Committed(news.commits));
+        }
     }
 
     pub(crate) fn hear(&mut self, from: StoreId, heartbeat: Heartbeat, now: u64) {
@@ -319,11 +335,11 @@ impl Store {
     fn execute_one(&mut self, effect: Effect<'_, Vec<u32>>, now: u64, out: &mut Outbox) {
         match effect {
             Effect::RevokeLease(group) => drop(self.leases.remove(&group)),
-            Effect::WantSupport(_)
-            | Effect::PublishCommit(_)
+            Effect::WantSupport(stores) => self.liveness.want_support(0, stores),
+            Effect::ListCommits(commits) => self.liveness.list_commits(commits),
+            Effect::Withdraw(epoch) => self.liveness.withdraw_support(epoch, self.clock(now)),
+            Effect::PublishCommit(_)
             | Effect::PublishApplied(_)
-            | Effect::ListCommits(_)
-            | Effect::Withdraw(_)
             | Effect::Route(_)
             | Effect::CountDropped(_)
             | Effect::Observe(_) => {}

@@ -14,8 +14,9 @@
 //! expect not 3 has 1             assert that it holds
 //! ```
 //!
-//! * Setup: `stores N`, `stores N short-logs` (followers that lag need snapshots), `group N on A B C`
-//!   (keys `gNk0` to `gNk4`, regions `[gN, gN+1)`), `lead G on S`.
+//! * Setup: `stores N`, `stores N short-logs` (followers that lag need snapshots), `stores N supported`
+//!   (settled peers tick slowly), `group N on A B C` (keys `gNk0` to `gNk4`, regions `[gN, gN+1)`),
+//!   `lead G on S`.
 //! * Requests: `put KEY` (until acknowledged), `ask KEY on S` and `read KEY on S` (no waiting), `split G
 //!   at KEY.. into CHILD..`, `merge A into B`, `plan A into B` and `merge planned` (as the regions were
 //!   when it was planned), `change G ..`, `transfer G to S`, `destroy G on S`, `forget G on S` (its
@@ -54,12 +55,13 @@ mod conditions;
 mod steps;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts");
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     "split",
     "merge",
     "membership",
     "snapshot",
     "tombstone",
+    "support",
     "mixed",
 ];
 
@@ -224,6 +226,11 @@ fn snapshot_scripts() {
 #[test]
 fn tombstone_scripts() {
     run_file("tombstone");
+}
+
+#[test]
+fn support_scripts() {
+    run_file("support");
 }
 
 #[test]

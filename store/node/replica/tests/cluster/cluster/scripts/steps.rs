@@ -22,6 +22,10 @@ impl Cluster {
         match words[..] {
             ["stores", count] => self.add_stores(number(count), 1 << 20),
             ["stores", count, "short-logs"] => self.add_stores(number(count), 200),
+            ["stores", count, "supported"] => {
+                self.add_stores(number(count), 1 << 20);
+                self.stores.iter_mut().for_each(Store::use_support);
+            }
             ["group", id, "on", ref stores @ ..] => {
                 let stores: Vec<u64> = stores.iter().map(|it| number(it)).collect();
                 self.founded = self.founded.max(number(id));
