@@ -76,6 +76,8 @@ impl Mutant {
             Mutant::ShortageCalledFailedSync | Mutant::FullQuotaCalledFailedSync => "D4, D8",
             Mutant::LogEndsAtWatermark => "D1, D5",
             Mutant::CutOffComesBack => "D3, D5",
+            Mutant::DamagedTailCalledTorn | Mutant::CutLogAccepted => "D5, D7",
+            Mutant::ShorterLogUnnoticed => "D7",
             Mutant::RecycledBeforeCopied => "D3",
             Mutant::TombstoneDroppedEarly | Mutant::FilterFalseNegative => "L2",
             Mutant::SequenceRestarts => "L4",

@@ -180,6 +180,15 @@ pub enum Mutant {
     LogEndsAtWatermark,
     /// Frames that an earlier recovery discarded reappear in the next recovery.
     CutOffComesBack,
+    /// Recovery discards a last frame with a flipped bit as a torn write. Both safeguards are
+    /// removed: the correction of the bit, and the watermark's file.
+    DamagedTailCalledTorn,
+    /// Recovery accepts a log file that was cut short. Both safeguards are removed: the check of its
+    /// length, and the watermark's file.
+    CutLogAccepted,
+    /// A leader never probes below the index that a follower has acknowledged, so a follower whose
+    /// log has become shorter never catches up.
+    ShorterLogUnnoticed,
     /// A log segment is recycled while it still holds live hard states and tombstones.
     RecycledBeforeCopied,
     /// Compaction drops a tombstone although a deeper level holds an older value, so the value
@@ -566,6 +575,9 @@ impl Mutant {
         Mutant::FullQuotaCalledFailedSync,
         Mutant::LogEndsAtWatermark,
         Mutant::CutOffComesBack,
+        Mutant::DamagedTailCalledTorn,
+        Mutant::CutLogAccepted,
+        Mutant::ShorterLogUnnoticed,
         Mutant::RecycledBeforeCopied,
         Mutant::TombstoneDroppedEarly,
         Mutant::FilterFalseNegative,
