@@ -25,6 +25,8 @@ pub struct Recovery {
     /// Damage found at this startup. Groups that may be affected have [`RecoveredGroup::damaged`]
     /// set, at this and every later startup (D6).
     pub damaged: Vec<Damage>,
+    /// A flipped bit at the end of the log that this startup has corrected. Nothing was lost.
+    pub corrected: Option<Damage>,
     /// The number of log frames discarded after a torn tail. They were never acknowledged as
     /// durable.
     pub torn_frames: u64,
@@ -107,6 +109,7 @@ pub(crate) fn open(
         groups,
         tombstones: recovered.tombstones,
         damaged,
+        corrected: recovered.corrected,
         torn_frames: recovered.torn_frames,
     };
     Ok((engine, recovery))

@@ -73,8 +73,17 @@ impl Storage {
             mut groups,
             tombstones,
             damaged,
+            corrected,
             ..
         } = recovery;
+        if let Some(flip) = corrected {
+            tracing::warn!(
+                file = %flip.path.display(),
+                offset = flip.offset,
+                "{}, and has been corrected: check the disk",
+                flip.what
+            );
+        }
         for damage in &damaged {
             tracing::error!(
                 file = %damage.path.display(),

@@ -283,7 +283,8 @@ fn a_tree_ahead_of_its_log_is_reported_as_damaged() {
     drop((engine, wal));
     env.crash(CrashMode::KeepAll);
     let offset = (end.0 & 0xffff_ffff) - 64;
-    env.flip(&dir.join("wal/000001.wal"), offset, 1)
+    // A single bit would be corrected.
+    env.flip(&dir.join("wal/000001.wal"), offset, 0xff)
         .expect("flip");
 
     for _ in 0..2 {

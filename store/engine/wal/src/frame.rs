@@ -3,7 +3,7 @@
 //! ```text
 //!  0  crc32c of the log's id and of everything from 4 on     32  end of the frame before this one
 //!  4  magic                                                  40  durable_upto: the watermark
-//!  8  format version, 10 zero                                48  oldest segment in use
+//!  8  format version, 10 sum                                 48  oldest segment in use
 //! 12  bytes of payload                                       52  segment files in the directory
 //! 16  own position: segment and offset                       56  damage known and recorded up to
 //! 24  own number, one more than the frame before             64  payload: records
@@ -14,6 +14,10 @@
 //! frames from its earlier uses; the checksummed segment number and offset distinguish them. The
 //! log's id is covered by the checksum but not stored in the frame, so a client's value cannot be
 //! mistaken for a frame.
+//!
+//! The sum adds the payload's words and the number of pages in the file. For a valid frame, it
+//! therefore reveals the size that the file was made with. For a corrected one, it is a second checksum
+//! (`flip`). Releases before 0.2.0 write zero there, and ignore the field.
 //!
 //! Everything that a header records about earlier frames was durable, or decided by a recovery,
 //! *before* the frame was written. Any frame that survives a crash is therefore accurate, whether
@@ -30,7 +34,10 @@ pub(crate) const SYNC_ALIGN: u32 = 4096;
 /// The newest format this version reads, and the one it writes.
 pub(crate) const FORMAT_VERSION: u16 = 1;
 
-const MAGIC: u32 = 0x4c57_4b54;
+/// The number that marks the start of a frame.
+pub(crate) const MAGIC: u32 = 0x4c57_4b54;
+/// The modulus of a frame's sum. The stored value is one more, so that zero means no sum.
+const SUM_MODULUS: u64 = u16::MAX as u64;
 
 /// The header that precedes a frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +79,8 @@ impl FrameHeader {
     }
 
     /// Writes the header and checksum to the start of `frame`, which already contains the payload.
-    pub(crate) fn seal(&self, log_id: u64, frame: &mut [u8]) {
+    /// `file_bytes` is the size of the segment's file.
+    pub(crate) fn seal(&self, log_id: u64, file_bytes: u32, frame: &mut [u8]) {
         assert_eq!(
             frame.len(),
             (FRAME_HEADER_BYTES + self.payload_len) as usize,
@@ -86,7 +94,11 @@ impl FrameHeader {
         );
         frame[4..8].copy_from_slice(&MAGIC.to_le_bytes());
         frame[8..10].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-        frame[10..12].fill(0);
+        let sum = sum(
+            &frame[FRAME_HEADER_BYTES as usize..],
+            u64::from(file_bytes / SYNC_ALIGN),
+        );
+        frame[10..12].copy_from_slice(&sum.to_le_bytes());
         frame[12..16].copy_from_slice(&self.payload_len.to_le_bytes());
         frame[16..24].copy_from_slice(&self.position.0.to_le_bytes());
         frame[24..32].copy_from_slice(&self.number.to_le_bytes());
@@ -143,6 +155,42 @@ impl FrameHeader {
             Err(FrameError::Absent)
         }
     }
+
+    /// Returns whether the sum of this valid frame fits its payload and `contents`, its whole file.
+    pub(crate) fn has_right_sum(&self, contents: &[u8]) -> bool {
+        let pages = contents.len() as u64 / u64::from(SYNC_ALIGN);
+        self.recorded_pages(contents) == Some(pages % SUM_MODULUS)
+    }
+
+    /// Returns whether `contents`, the whole file of this valid frame, is shorter than it was when the
+    /// frame was written. A cut that leaves more than 256 MiB is not noticed.
+    pub(crate) fn is_file_cut(&self, contents: &[u8]) -> bool {
+        let pages = contents.len() as u64 / u64::from(SYNC_ALIGN);
+        self.recorded_pages(contents)
+            .is_some_and(|recorded| pages < recorded)
+    }
+
+    /// Returns the file's pages that the sum includes, modulo [`SUM_MODULUS`], if there is a sum.
+    fn recorded_pages(&self, contents: &[u8]) -> Option<u64> {
+        let frame = contents.get(self.position.offset() as usize..)?;
+        let (header, rest) = frame.split_first_chunk::<{ FRAME_HEADER_BYTES as usize }>()?;
+        let stored = u16::from_le_bytes([header[10], header[11]]);
+        let of_payload = sum(rest.get(..self.payload_len as usize)?, 0);
+        (stored > 0)
+            .then(|| (u64::from(stored) + SUM_MODULUS - u64::from(of_payload)) % SUM_MODULUS)
+    }
+}
+
+/// Computes the sum of a frame in a file of `pages` pages. It is never zero.
+fn sum(payload: &[u8], pages: u64) -> u16 {
+    let (words, rest) = payload.as_chunks::<8>();
+    let mut total = rest
+        .iter()
+        .fold(0, |word, byte| word << 8 | u64::from(*byte));
+    for word in words {
+        total = total.wrapping_add(u64::from_le_bytes(*word));
+    }
+    ((total % SUM_MODULUS + pages) % SUM_MODULUS) as u16 + 1
 }
 
 /// Returns whether the bytes carry a frame's magic number. Nothing else is verified.
@@ -169,7 +217,8 @@ fn u64_at(bytes: &[u8], at: usize) -> Result<u64, FrameError> {
         .ok_or(FrameError::Absent)
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Result<u32, FrameError> {
+/// Reads the little-endian number at offset `at`.
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Result<u32, FrameError> {
     bytes
         .get(at..at + 4)
         .and_then(|b| b.try_into().ok())

@@ -119,7 +119,7 @@ fn frames_seed() -> Vec<u8> {
             damage_known_upto: Position::default(),
             payload_len: frame.len() as u32 - FRAME_HEADER_BYTES,
         };
-        header.seal(LOG, &mut frame);
+        header.seal(LOG, 0, &mut frame);
         contents.extend_from_slice(&frame);
     }
     contents

@@ -23,6 +23,11 @@
 //! the watermark, recovery reads past bad frames to the end of every segment. An idle log soon
 //! writes an empty frame to advance the watermark.
 //!
+//! No frame covers the last sync, so three more safeguards protect the end of the log. The owner
+//! records each sync in a file beside the log (`watermark`). A file that is shorter than it was made is
+//! damage (`scan`). A single flipped bit is corrected (`flip`). Other damage to the last sync looks
+//! like a torn tail only if a power cut has also taken the recorded watermark.
+//!
 //! A failed fsync is fatal. The writer rejects all later calls, and leaves a marker file that makes
 //! the next recovery treat every group as damaged.
 //!
@@ -76,6 +81,7 @@ mod check;
 mod codec;
 mod encoding;
 mod error;
+mod flip;
 mod frame;
 mod index;
 mod maintain;
@@ -94,6 +100,7 @@ mod spill;
 mod stored;
 mod tail;
 mod verify;
+mod watermark;
 mod writer;
 
 #[cfg(any(test, feature = "fuzzing"))]

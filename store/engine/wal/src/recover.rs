@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tinykv_env::{Env, create_dir_durably};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, GroupMap};
 
 use crate::codec::next_record;
@@ -20,7 +21,7 @@ use crate::scan::{Chain, Scan, read_segment_file};
 use crate::segment::{self, Listing, Pool, Segment};
 use crate::stored::StoredRecord;
 use crate::writer::{LogEnd, Wal};
-use crate::{Damage, Position, Recovered, WalError, WalOptions};
+use crate::{Damage, Position, Recovered, WalError, WalOptions, watermark};
 
 /// See [`Wal::open`].
 pub(crate) fn open(
@@ -69,18 +70,7 @@ fn open_existing(
     listing: &Listing,
 ) -> Result<(Wal, Recovered), WalError> {
     let log_id = segment::read_identity(&*env, dir)?;
-    let scan = Scan::read(&*env, log_id, &listing.files)?;
-    let mut chain = scan.chain(dir).ok_or_else(|| WalError::Unusable {
-        path: dir.to_owned(),
-        what: "not one frame of the log can be read",
-    })?;
-    if listing.has_marker {
-        chain.damage.push(Damage {
-            path: segment::marker_path(dir),
-            offset: 0,
-            what: "an fsync failed before the last restart",
-        });
-    }
+    let (scan, mut chain) = find_log(&*env, dir, log_id, listing)?;
     let pool = Pool::new(env.clone(), dir, options.segment_bytes, &listing.files);
     let mut wal = Wal::new(env.clone(), dir, options, log_id, pool);
     let mut index = replay(log_id, &scan, &chain)?;
@@ -122,10 +112,59 @@ fn open_existing(
         groups: recovered_groups,
         tombstones,
         damaged: chain.damage,
+        corrected: chain.corrected,
         durable: wal.durable(),
         torn_frames: chain.torn,
     };
     Ok((wal, recovered))
+}
+
+/// Determines the log's frames and its damage, after correcting a flipped bit at its end.
+fn find_log(
+    env: &dyn Env,
+    dir: &Path,
+    log_id: u64,
+    listing: &Listing,
+) -> Result<(Scan, Chain), WalError> {
+    let read = || {
+        let scan = Scan::read(env, log_id, &listing.files)?;
+        let chain = scan.chain(dir).ok_or_else(|| WalError::Unusable {
+            path: dir.to_owned(),
+            what: "not one frame of the log can be read",
+        })?;
+        Ok::<_, WalError>((scan, chain))
+    };
+    let (mut scan, mut chain) = read()?;
+
+    // The corrected frame is above the watermark, so `sync_tail` makes the correction durable.
+    if let Some((file, flip)) = scan.flip_after(&chain)
+        && !planted(Mutant::DamagedTailCalledTorn)
+    {
+        file.file.write_at(&[flip.byte], flip.offset)?;
+        let corrected = Damage {
+            path: file.path.clone(),
+            offset: flip.offset,
+            what: "a bit at the end of the log was wrong",
+        };
+        (scan, chain) = read()?;
+        chain.corrected = Some(corrected);
+    }
+
+    // Only now is the end known, which the evidence outside the frames may contradict.
+    let watermark = if listing.has_watermark {
+        watermark::read(env, dir, log_id)?
+    } else {
+        Position::default()
+    };
+    scan.check_end(dir, &mut chain, watermark);
+    if listing.has_marker {
+        chain.damage.push(Damage {
+            path: segment::marker_path(dir),
+            offset: 0,
+            what: "an fsync failed before the last restart",
+        });
+    }
+    Ok((scan, chain))
 }
 
 /// Builds a new index from all records in the chain.

@@ -15,9 +15,11 @@ pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The payloads of the tombstones that have not been forgotten.
     pub tombstones: BTreeMap<GroupId, Bytes>,
-    /// Damage below the watermark found at this startup (D6). The groups that existed have
+    /// Damage found at this startup (D6). The groups that existed have
     /// [`RecoveredGroup::damaged`] set, at this and every later startup.
     pub damaged: Vec<Damage>,
+    /// A flipped bit at the end of the log that this startup has corrected. Nothing was lost.
+    pub corrected: Option<Damage>,
     /// The end of the recovered log; everything before it is durable.
     pub durable: Position,
     /// The number of frames discarded after a torn tail. They were never acknowledged as durable.

@@ -11,6 +11,9 @@
 //!    first gap is compared with the watermark, the highest `durable_upto` of all frames. A gap at
 //!    or above the watermark is a torn tail, and the log ends there. A gap below it is damage to
 //!    acknowledged data, and the frames after it remain valid.
+//! 4. A log that seems to end, or to end in a torn tail, is damaged if the file `WATERMARK` names a
+//!    later position, or if the file of its last frame is shorter than it was made. No crash causes
+//!    either.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,6 +21,7 @@ use std::path::{Path, PathBuf};
 use tinykv_env::{Env, FileHandle};
 use tinykv_mutants::{Mutant, planted};
 
+use crate::flip::{Flip, find_flips};
 use crate::frame::{FORMAT_VERSION, FRAME_ALIGN, FrameError, FrameHeader};
 use crate::{Damage, Position, WalError};
 
@@ -30,6 +34,10 @@ pub(crate) struct ScannedFile {
     pub(crate) len: u32,
     /// The segment number of the file's newest frame, or 0 if it has no frames.
     pub(crate) segment: u32,
+    /// Whether the file is shorter than it was when that segment was written.
+    is_cut: bool,
+    /// The frames that one flipped bit has made invalid.
+    flips: Vec<Flip>,
 }
 
 /// All files and frames found, before deciding which frames belong to the log.
@@ -52,6 +60,8 @@ pub(crate) struct Chain {
     pub(crate) oldest: u32,
     /// Losses of acknowledged data that no earlier recovery has recorded.
     pub(crate) damage: Vec<Damage>,
+    /// The flipped bit that this recovery has corrected, if any.
+    pub(crate) corrected: Option<Damage>,
     /// The number of valid frames discarded after the end of the log.
     pub(crate) torn: u64,
     /// Everything before this position is known to have been fsynced by an earlier process.
@@ -72,14 +82,19 @@ impl Scan {
         let mut scan = Scan::default();
         for (_, path) in files {
             let file = env.open(path)?;
-            let contents = read_segment_file(&file)?;
+            let mut contents = read_segment_file(&file)?;
+            // A file that was cut must not end inside a valid frame's padding.
+            contents.truncate(contents.len() - contents.len() % FRAME_ALIGN as usize);
             let frames = find_valid_frames(log_id, &contents, path)?;
-            let segment = frames.iter().map(|frame| frame.position.segment()).max();
+            let newest = frames.iter().max_by_key(|frame| frame.position);
+            let segment = newest.map(|frame| frame.position.segment());
             scan.files.push(ScannedFile {
                 path: path.clone(),
                 file,
                 len: contents.len() as u32,
                 segment: segment.unwrap_or(0),
+                is_cut: newest.is_some_and(|frame| frame.is_file_cut(&contents)),
+                flips: find_flips(log_id, &mut contents, &frames),
             });
             // Frames of older segments are left over from earlier uses of the file.
             let of_segment = |frame: &FrameHeader| Some(frame.position.segment()) == segment;
@@ -133,6 +148,39 @@ impl Scan {
             });
         }
         Some(chain)
+    }
+
+    /// Returns the frame that would continue the chain but for one flipped bit, and its file.
+    pub(crate) fn flip_after(&self, chain: &Chain) -> Option<(&ScannedFile, Flip)> {
+        let number = chain.frames.last()?.number + 1;
+        let continues =
+            |frame: &FrameHeader| frame.number == number && frame.previous_end == chain.end;
+        self.files
+            .iter()
+            .flat_map(|file| file.flips.iter().map(move |flip| (file, *flip)))
+            .filter(|(_, flip)| continues(&flip.frame))
+            .max_by_key(|(_, flip)| flip.frame.position)
+    }
+
+    /// Applies rule 4, with the position in the watermark's file.
+    pub(crate) fn check_end(&self, dir: &Path, chain: &mut Chain, watermark: Position) {
+        // The next segment must be above a lost one, or every later recovery would find this damage.
+        chain.segment_max = chain.segment_max.max(watermark.segment());
+        let is_cut = |file: &&ScannedFile| file.segment == chain.end.segment() && file.is_cut;
+        if let Some(file) = self.files.iter().find(is_cut)
+            && !planted(Mutant::CutLogAccepted)
+        {
+            chain.damage.push(Damage {
+                path: file.path.clone(),
+                offset: u64::from(file.len),
+                what: "a log file in use is shorter than it was made",
+            });
+        } else if chain.end < watermark
+            && !planted(Mutant::CutLogAccepted)
+            && !planted(Mutant::DamagedTailCalledTorn)
+        {
+            chain.damage.push(self.damage_at(dir, chain.end));
+        }
     }
 
     /// Returns the frames in segment `oldest` and later that no recovery has discarded, in order.

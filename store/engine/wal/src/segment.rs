@@ -16,6 +16,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::WalError;
 use crate::frame::{FORMAT_VERSION, checksum, looks_like_frame};
+use crate::watermark::WATERMARK_FILE;
 
 /// A segment and the file that holds it.
 #[derive(Debug)]
@@ -267,6 +268,8 @@ pub(crate) struct Listing {
     pub(crate) has_identity: bool,
     /// Whether an earlier process left the marker of a failed fsync (D4).
     pub(crate) has_marker: bool,
+    /// Whether the watermark's file exists.
+    pub(crate) has_watermark: bool,
 }
 
 /// Lists the log's files in the directory, ignoring unrelated names.
@@ -276,6 +279,7 @@ pub(crate) fn list(env: &dyn Env, dir: &Path) -> io::Result<Listing> {
         match entry.name.as_str() {
             IDENTITY_FILE => listing.has_identity = true,
             FSYNC_FAILED_FILE => listing.has_marker = true,
+            WATERMARK_FILE => listing.has_watermark = true,
             name => {
                 let number = name.strip_suffix(SUFFIX).and_then(|n| n.parse().ok());
                 if let Some(number) = number {

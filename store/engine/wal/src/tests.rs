@@ -33,7 +33,7 @@ fn header(position: Position, payload_len: u32) -> FrameHeader {
 fn frame(position: Position, payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; FRAME_HEADER_BYTES as usize];
     bytes.extend_from_slice(payload);
-    header(position, payload.len() as u32).seal(LOG, &mut bytes);
+    header(position, payload.len() as u32).seal(LOG, 16 << 10, &mut bytes);
     bytes
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_env::{Env, ErrorClass, classify};
+use tinykv_env::{Env, ErrorClass, FileHandle, classify};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId, GroupMap, LogIndex};
 
@@ -59,6 +59,8 @@ pub struct Wal {
     pub(crate) last_record: Position,
     /// The highest watermark stored in a durable frame.
     pub(crate) durable_watermark: Position,
+    /// The file of [`Wal::record_watermark`], once it is open.
+    pub(crate) watermark_file: Option<FileHandle>,
     /// Whether anything was appended since the last maintenance.
     pub(crate) busy: bool,
     /// Whether the last batch that needed a new segment was rejected for lack of one.
@@ -402,6 +404,7 @@ impl Wal {
             damage_known_upto: Position::default(),
             last_record: Position::default(),
             durable_watermark: Position::default(),
+            watermark_file: None,
             busy: false,
             was_full: false,
             is_short_of_space: false,

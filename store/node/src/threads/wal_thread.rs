@@ -77,6 +77,8 @@ enum MaintenanceOutcome {
 impl WalThread {
     /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
+        // Recovery has synced the log, and its entries may now be acknowledged.
+        self.wal.record_watermark();
         let mut maintained = self.env.now();
         let (mut idle_rounds, mut merged) = (0, MergedWrite::default());
         loop {
@@ -118,6 +120,8 @@ impl WalThread {
             self.metrics.latencies.on_sync_begun(begun);
             self.append(merged)?;
             self.sync()?;
+            // The watermark precedes the acknowledgements, so that their loss is detected (D5).
+            self.wal.record_watermark();
             let taken = self.env.now().saturating_sub(begun);
             self.metrics.latencies.on_sync_ended(taken);
             self.metrics.log_sync_seconds.observe(taken.as_secs_f64());

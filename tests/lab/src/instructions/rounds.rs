@@ -248,6 +248,7 @@ impl Store {
         let log_thread = || {
             let appended = self.wal.append_encoded(&batch, &encodings);
             appended.and_then(|_| self.wal.sync()).expect("durable");
+            self.wal.record_watermark();
             drop((batch, encodings));
         };
         if self.counts_log {

@@ -105,7 +105,7 @@ impl Wal {
             "a frame at {position} ends at {end}, behind its segment of {} bytes",
             segment.len
         );
-        header.seal(self.log_id, frame);
+        header.seal(self.log_id, segment.len, frame);
         self.tail.push(segment, self.end.offset, frame);
         if let Err(error) = self.tail.write()
             && is_first

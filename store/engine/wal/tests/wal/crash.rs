@@ -18,11 +18,16 @@ fn cases(base: u64) -> u64 {
 fn the_log_recovers_from_a_crash_at_every_io_in_every_mode() {
     let (mut recoveries, mut recycled) = (0u64, 0);
     for seed in 0..cases(8) {
-        let mut whole = Life::new(seed);
+        let new_life = || {
+            let mut life = Life::new(seed);
+            life.records_watermarks = seed % 2 == 1;
+            life
+        };
+        let mut whole = new_life();
         whole.live(STEPS);
         recycled += whole.recycled;
         for crash_at in 1..=whole.env.io_count() {
-            let mut life = Life::new(seed);
+            let mut life = new_life();
             life.crash_at(crash_at);
             life.live(STEPS);
             assert!(
@@ -91,6 +96,7 @@ fn the_log_recovers_from_random_crashes_in_long_runs() {
     let mut recycled = 0;
     for seed in 1000..1000 + cases(30) {
         let mut life = Life::new(seed);
+        life.records_watermarks = seed % 2 == 1;
         life.live(400);
         recycled += life.recycled;
     }

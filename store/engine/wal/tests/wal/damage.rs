@@ -197,7 +197,7 @@ fn a_bad_frame_above_every_watermark_counts_as_a_torn_write() {
     let newest = files.iter().rfind(written).expect("some frames");
     let at = frames(&life.env, newest);
     life.env
-        .flip(newest, at[at.len() - 2] + 30, 4)
+        .flip(newest, at[at.len() - 2] + 30, 0xff)
         .expect("flip");
 
     let (wal, recovered) = open(&life.env, &life).expect("open");

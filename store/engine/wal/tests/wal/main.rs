@@ -12,6 +12,7 @@ pub const BUILT_FROM: Option<&str> = None;
 mod crash;
 mod damage;
 mod encoding;
+mod end;
 mod errors;
 mod limits;
 mod model;

@@ -28,6 +28,8 @@ pub(crate) struct Life {
     /// The I/O operation at which the machine stops.
     crash_at: Option<u64>,
     payload_max: u64,
+    /// Whether each sync is followed by [`Wal::record_watermark`], as in a store.
+    pub(crate) records_watermarks: bool,
     /// The number of calls still to be rejected before the resource shortage ends.
     pub(crate) refusals_left: u32,
     /// Calls of the log that were refused because of that.
@@ -68,6 +70,7 @@ impl Life {
             torn_frames: 0,
             crash_at: None,
             payload_max: 700,
+            records_watermarks: false,
             refusals_left: 0,
             refused: 0,
         }
@@ -92,6 +95,7 @@ impl Life {
             torn_frames: 0,
             crash_at: None,
             payload_max: self.payload_max,
+            records_watermarks: self.records_watermarks,
             refusals_left: 0,
             refused: 0,
         }
@@ -186,7 +190,11 @@ impl Life {
     }
 
     pub(crate) fn sync(&mut self) -> bool {
-        let result = self.wal.as_mut().expect("open").sync();
+        let wal = self.wal.as_mut().expect("open");
+        let result = wal.sync();
+        if self.records_watermarks {
+            wal.record_watermark();
+        }
         let fate = self.fate(result);
         if let Fate::Done(_) = fate {
             self.synced = self.history.len() - 1;
