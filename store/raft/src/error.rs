@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::types::{EntryId, PeerId, Term};
+use crate::types::{EntryId, LogIndex, PeerId, Term};
 
 /// The reason a proposal was rejected. Nothing was appended to the log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -97,6 +97,15 @@ pub enum StepError {
         from: PeerId,
         /// A description of the round or entries that were never sent.
         what: &'static str,
+    },
+    /// A follower lacks an entry that it has acknowledged, so its disk has lost data unnoticed. The
+    /// caller must call [`Raft::on_log_shortened`](crate::Raft::on_log_shortened).
+    #[error("peer {from} has lost entry {lost}, which it had acknowledged")]
+    LogShortened {
+        /// The sender.
+        from: PeerId,
+        /// The index of the lost entry.
+        lost: LogIndex,
     },
     /// Two peers claim to lead the same term (R1 was violated elsewhere).
     #[error("peer {from} claims to lead term {term}, which peer {leader} leads")]

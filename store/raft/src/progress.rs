@@ -12,8 +12,11 @@ use crate::types::{Entry, LogIndex};
 pub(crate) struct Progress {
     /// The peer's replication mode.
     pub(crate) state: PeerState,
-    /// The last index that is durable on the peer and matches the leader's log. Never decreases.
+    /// The last index that is durable on the peer and matches the leader's log. It decreases only if
+    /// the peer has lost entries.
     pub(crate) matched: LogIndex,
+    /// The last round that was sent before `matched` reached its value.
+    matched_round: Seq,
     /// The next entry to send, above `matched`. In `Replicate` it runs ahead of the replies.
     pub(crate) next: LogIndex,
     /// The last round that the peer echoed.
@@ -48,6 +51,7 @@ impl Progress {
         Progress {
             state: PeerState::Probe,
             matched: LogIndex(0),
+            matched_round: Seq(0),
             next,
             echoed: Seq(0),
             round_sent: Seq(0),
@@ -67,7 +71,10 @@ impl Progress {
 
     /// Records that the peer's log matches up to `matched` and is durable up to `durable`.
     pub(crate) fn on_accepted(&mut self, matched: LogIndex, durable: LogIndex) {
-        self.matched = self.matched.max(durable);
+        if durable > self.matched {
+            self.matched = durable;
+            self.matched_round = self.round_sent;
+        }
         match self.state {
             PeerState::Replicate => {
                 self.next = self.next.max(matched.next());
@@ -100,6 +107,18 @@ impl Progress {
             PeerState::Probe => previous >= self.next.previous(),
             PeerState::Snapshot => false,
         }
+    }
+
+    /// Returns whether a rejection of `previous` that echoes `seq` proves that the peer has lost an
+    /// acknowledged entry. A rejection in an earlier round may have preceded the acknowledgement.
+    pub(crate) fn proves_loss(&self, previous: LogIndex, seq: Seq) -> bool {
+        (LogIndex(1)..=self.matched).contains(&previous) && seq > self.matched_round
+    }
+
+    /// Forgets the peer's acknowledgements, and probes below the last one.
+    pub(crate) fn forget_matched(&mut self) {
+        let lost = std::mem::take(&mut self.matched);
+        self.probe(lost);
     }
 
     /// Returns whether a reply that echoes `seq` may describe the peer before its latest snapshot.

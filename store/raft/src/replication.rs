@@ -54,6 +54,15 @@ impl Raft {
                 what: "entries past the end of the log",
             });
         }
+        if let AppendOutcome::Rejected { previous, .. } = reply.outcome
+            && progress.proves_loss(previous, reply.seq)
+            && !planted(Mutant::ShorterLogUnnoticed)
+        {
+            return Err(StepError::LogShortened {
+                from,
+                lost: previous,
+            });
+        }
 
         // Record the contact and the echo, whatever the outcome: a peer that rejects entries still
         // follows this leader. Replies may be reordered, so only one for the newest echoed round sets
@@ -333,6 +342,16 @@ impl Raft {
             .is_some_and(|transfer| transfer.target == peer)
         {
             lead.abandon_transfer();
+        }
+    }
+
+    /// Answers [`StepError::LogShortened`]. The leader stops counting the peer's earlier
+    /// acknowledgements, finds the end of its log, and sends the rest again.
+    pub fn on_log_shortened(&mut self, peer: PeerId) {
+        if let RoleState::Leader(lead) = &mut self.role_state
+            && let Some(progress) = lead.progress.get_mut(&peer)
+        {
+            progress.forget_matched();
         }
     }
 

@@ -269,6 +269,10 @@ impl<S: StateMachine> ShardThread<S> {
                 self.metrics
                     .unprocessed_counter(drop_reason_label(&dropped.reason))
                     .inc();
+                if let DropReason::Refused(loss @ StepError::LogShortened { .. }) = &dropped.reason
+                {
+                    tracing::warn!(group = %dropped.group, "{loss}, and gets it again: check its disk");
+                }
                 tracing::debug!(?dropped, "a message was not processed");
             }
             Effect::Send(messages) => self.transport.send(messages),
@@ -355,6 +359,7 @@ fn drop_reason_label(reason: &DropReason) -> &'static str {
             StepError::Malformed(_) => "malformed",
             StepError::AbsurdTerm { .. } => "absurd_term",
             StepError::NeverSent { .. } => "never_sent",
+            StepError::LogShortened { .. } => "log_shortened",
             StepError::TwoLeaders { .. } => "two_leaders",
             StepError::CommittedConflict { .. } => "committed_conflict",
         },

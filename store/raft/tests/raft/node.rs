@@ -157,7 +157,11 @@ impl Node {
         if let Some(data) = packet.data {
             self.received = Some(data);
         }
-        self.raft().step(packet.message, now)
+        let stepped = self.raft().step(packet.message, now);
+        if let Err(tinykv_raft::StepError::LogShortened { from, .. }) = stepped {
+            self.raft().on_log_shortened(from);
+        }
+        stepped
     }
 
     /// Takes one Ready and queues its work.

@@ -18,7 +18,7 @@
 //! | `lead id` | makes the node the leader, quietly |
 //! | `snapshot id peer`, `snapshot-status id peer ok\|failed`, `unreachable id peer` | calls |
 //! | `cut id upto` | compacts the log on disk without notifying the core |
-//! | `compact id upto`, `crash id [kept=n]`, `restart id [tail=n]` | |
+//! | `compact id upto`, `crash id [kept=n] [lost=n]`, `restart id [tail=n]` | `kept` unsynced writes survive; `lost` durable entries vanish |
 //! | `status [id…]`, `log [id…]`, `lease id`, `members [id…]`, `promised id`, `dismissal id`, `network`, `reads id` | shows |
 
 mod runner;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_raft::{Entry, EntryId, Message, MessageBody, ReadyNumber};
+use tinykv_raft::{Entry, EntryId, Message, MessageBody, ReadyNumber, StepError};
 
 use super::life::{DamagedPhase, LifecycleState, Origin};
 use super::{InstallStage, NON_MEMBERS_MAX, Replica};
@@ -92,9 +92,12 @@ impl<S: StateMachine> Replica<S> {
             run.supports.epoch_for(message.from.store, &raft),
             self.raft.doubts_leader(),
         );
-        self.raft
-            .step_supported(raft, support, run.now)
-            .map_err(DropReason::Refused)?;
+        if let Err(error) = self.raft.step_supported(raft, support, run.now) {
+            if let StepError::LogShortened { .. } = error {
+                self.raft.on_log_shortened(from);
+            }
+            return Err(DropReason::Refused(error));
+        }
         self.maybe_request_heartbeat(doubted || is_asked_hibernating, run);
         if is_asked_hibernating {
             self.wake_with_leader(run);

@@ -364,7 +364,11 @@ impl Cluster {
                 node.flush();
                 node.cut_disk(LogIndex(number(args)?));
             }
-            "crash" => node.crash(key(args, "kept")?.unwrap_or(0)),
+            "crash" => {
+                node.crash(key(args, "kept")?.unwrap_or(0));
+                let lost: usize = key(args, "lost")?.unwrap_or(0);
+                node.disk.entries.truncate(node.disk.entries.len() - lost);
+            }
             "restart" => {
                 let tail = key(args, "tail")?.unwrap_or(usize::MAX);
                 node.start(now, tail);
