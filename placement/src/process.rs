@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
+use tinykv_node::hooks::Hooks;
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::storage::Storage;
@@ -12,7 +13,7 @@ use tinykv_process::clones::{Clones, Parent};
 use tinykv_process::connections::IsRecipient;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Identity, Role};
+use tinykv_process::identity::{DataDir, Identity, Role, lost_part};
 use tinykv_process::memory::{DECODE_BYTES_MAX, Shares};
 use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
@@ -28,6 +29,7 @@ use tinykv_proto::placement::members_server::MembersServer;
 use tinykv_proto::placement::placement_server::PlacementServer;
 use tinykv_proto::rebuild::rebuild_server::RebuildServer;
 use tinykv_proto::security::access_server::AccessServer;
+use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::{Credentials, Recipient};
 use tokio::runtime::Handle;
@@ -126,7 +128,7 @@ impl Member {
             shard: ShardConfig::new(StoreId(identity.member_id), env.random_u64()),
             factory: Arc::new(move |_| Machine::new(seen_by_machine.clone())),
             resolver: resolver.clone(),
-            hooks: Arc::new(()),
+            hooks: Arc::new(ExitOnDamage(fatal.clone())),
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
@@ -264,6 +266,17 @@ impl Member {
         // Work that is unfinished by then is dropped, as in a crash.
         let _in_time = tokio::time::timeout(limit, async { tokio::join!(serving, rest) }).await;
         self.tasks.join(DRAIN_TIME_MAX).await;
+    }
+}
+
+/// Ends a member whose replica is damaged. It never votes again (D6), but would otherwise keep
+/// answering as if it did.
+struct ExitOnDamage(FatalHandler);
+
+impl Hooks for ExitOnDamage {
+    fn on_damaged(&self, _group: GroupId, _peer: PeerId) {
+        self.0
+            .report(lost_part(&"the data directory of this member is damaged"));
     }
 }
 
