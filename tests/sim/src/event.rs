@@ -102,6 +102,8 @@ pub(super) enum SimEvent {
     Script,
     /// The rot drill takes its next step.
     RotDrill,
+    /// The drill of the log's tail takes its next step.
+    TailDrill,
     /// The space drill checks whether its program has ended.
     SpaceDrill,
     /// A client's timer expires.
@@ -229,6 +231,8 @@ pub(super) struct Context {
     pub(super) units: Option<UnitSettings>,
     /// Whether the stores run short of memory, and take few calls for a backlog.
     pub(super) has_tight_limits: bool,
+    /// Whether logs record the end of each sync. Otherwise they act as if that write always failed.
+    pub(super) records_watermarks: bool,
     /// The sizes of disks and keys, if the seed limits them.
     pub(super) capacities: Option<Arc<Capacities>>,
     /// The watchers, if the seed has any.
@@ -257,6 +261,7 @@ impl Context {
             relayed_calls: Vec::new(),
             units: None,
             has_tight_limits: false,
+            records_watermarks: false,
             capacities: None,
             feeds: None,
             archives: None,

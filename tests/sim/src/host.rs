@@ -8,6 +8,7 @@ mod changes;
 mod clock;
 mod computer;
 mod directory;
+mod frame;
 mod log;
 mod outside;
 mod questions;
@@ -51,6 +52,7 @@ use super::store::FIRST_STORE;
 
 pub(super) use clock::Clock;
 pub(super) use computer::Computer;
+pub(super) use frame::Frame;
 pub(super) use shards::Shards;
 pub(super) use volume::Volume;
 
@@ -144,8 +146,10 @@ pub(super) struct ProcessState<S: StateMachine> {
 pub(super) enum DataLossFault {
     /// A sync failed, and the process wrote a marker and exited (D4).
     FailedSync,
-    /// A bit in the log was flipped below the watermark (D6).
+    /// The log was changed or cut in a way that the next start must report (D6).
     DamagedLog,
+    /// The last synced frame vanished. The start notices that only if the tree has its entries.
+    LostTail,
     /// The process crashed while handling a failed sync, so the marker may or may not exist.
     CrashedAtFailedSync,
 }

@@ -17,7 +17,7 @@ use tinykv_replica::{ObservedEntry, PeerMessage, ReadGrant, Region, StoreId};
 
 use super::placement::GROUP;
 use durable::Durable;
-pub(super) use durable::RecoveredLog;
+pub(super) use durable::{Promise, RecoveredLog};
 use heartbeats::Heartbeats;
 use losses::WarnedLoss;
 use placement::Placement;

@@ -116,6 +116,7 @@
 //! | D3, L1 | `D::on_recovered` |
 //! | D4 | `World::on_work_result`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |
 //! | D5, D6 | `Host::recover`: damage is detected, and a crash is not reported as damage; `D::on_recovered`: discarded entries never reappear; `D::on_send`: peers that were damaged or lost neither vote nor acknowledge |
+//! | D5, D7 | `world::tail_drill`: damage to the last frame is corrected or reported, and a follower with a shorter log catches up |
 //! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
 //! | D9 | `world::accidents`: only a wrong directory is refused; D3, R6 and R8 show one that is not; `world::search`: no second cluster is founded or joined; `world::members`: a process exits if and only if it was removed |
 //! | D8, L12 | `world::space_drill`: full disks take deletes, and then writes again within a time limit |

@@ -7,7 +7,7 @@ use tinykv_replica::{Event, Heartbeat, SnapshotSend, StoreId};
 
 use super::envelope::Envelope;
 use super::event::Context;
-use super::host::{Computer, HostError, Work};
+use super::host::{Computer, Frame, HostError, Work};
 
 /// A store or placement member that runs on a host.
 pub(super) trait Process {
@@ -47,6 +47,8 @@ pub(super) trait AnyHost {
         send: SnapshotSend,
         data: &[(Bytes, Bytes)],
     ) -> Result<bool, HostError>;
+    /// Returns the last frame that the running process has synced.
+    fn last_synced_frame(&self) -> Option<Frame>;
     /// Flips a bit in the log's second-to-last segment, if later frames prove that the segment was
     /// durable. The caller must stop the process afterwards.
     fn damage_log(&mut self, place: u64) -> bool;

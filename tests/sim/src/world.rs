@@ -24,6 +24,7 @@ mod size;
 mod space;
 mod space_drill;
 mod standby;
+mod tail_drill;
 mod topology;
 mod transactions;
 mod wipes;
@@ -60,6 +61,7 @@ use self::rebuild::RebuildPhase;
 use self::rot_drill::RotDrill;
 use self::script::Script;
 use self::size::Size;
+use self::tail_drill::TailDrill;
 
 #[cfg(test)]
 pub(super) use self::sites::table_seeds;
@@ -101,6 +103,8 @@ pub(super) struct World {
     rebuild: Option<RebuildPhase>,
     /// The rot drill, which replaces the fault plan in some seeds.
     rot_drill: Option<RotDrill>,
+    /// The drill of the log's tail, which replaces the fault plan in some seeds.
+    tail_drill: Option<TailDrill>,
     /// The accidents and remedies that remain. Most seeds have none.
     script: Script,
     accidents: Accidents,
@@ -292,6 +296,7 @@ impl World {
             SimEvent::Script => self.poll_script()?,
             SimEvent::SpaceDrill => self.step_space_drill()?,
             SimEvent::RotDrill => self.step_rot_drill()?,
+            SimEvent::TailDrill => self.step_tail_drill()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }
         Ok(())

@@ -117,6 +117,9 @@ impl<S: StateMachine> Host<S> {
             }
             Err(error) => return Err(self.failure(&error)),
         }
+        if context.records_watermarks {
+            running.wal.record_watermark();
+        }
         let works = running.wal_syncing.take().unwrap_or_default();
         let mut newest = BTreeMap::new();
         for (number, work) in works {

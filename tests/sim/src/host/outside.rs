@@ -15,7 +15,7 @@ use tinykv_replica::{
 use super::super::envelope::{Envelope, OpenResult, refusal_probe, round_trip_snapshot_header};
 use super::super::event::{Context, DISCONNECT_DELAY, SimEvent};
 use super::super::process::AnyHost;
-use super::{Computer, DataLossFault, Host, HostError, without_faults};
+use super::{Computer, DataLossFault, Frame, Host, HostError, without_faults};
 
 /// Minimum durable size of the newest segment before an older one may be damaged. Its frames prove
 /// that the older segment was durable.
@@ -175,6 +175,11 @@ impl<S: StateMachine> AnyHost for Host<S> {
         };
         self.post(context, Event::SnapshotReceived(Box::new(received)));
         Ok(true)
+    }
+
+    fn last_synced_frame(&self) -> Option<Frame> {
+        self.computer
+            .frame_before(self.running.as_ref()?.wal.durable())
     }
 
     fn damage_log(&mut self, place: u64) -> bool {

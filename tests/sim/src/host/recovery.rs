@@ -36,17 +36,19 @@ impl<S: StateMachine> Host<S> {
         self.computer.failing_sync = None;
         let (engine, recovery) =
             Engine::open(self.computer.env.shared(), dir, self.options.clone())?;
+        if recovery.torn_frames > 0 {
+            context.report.probe("frames_cut_off");
+        }
+        if recovery.corrected.is_some() {
+            context.report.probe("flipped_bit_corrected");
+        }
         let Recovery {
             mut writer,
             mut groups,
             tombstones,
             damaged,
-            torn_frames,
             ..
         } = recovery;
-        if torn_frames > 0 {
-            context.report.probe("frames_cut_off");
-        }
         let is_new = groups.is_empty() && tombstones.is_empty();
         self.check_damage(&groups, &damaged);
         if self.computer.data_loss == Some(DataLossFault::FailedSync) {
@@ -178,7 +180,11 @@ impl<S: StateMachine> Host<S> {
                 groups.values().all(|found| found.log.damaged),
                 "D6: damage below the watermark is not seen: {groups:?}"
             ),
-            Some(DataLossFault::FailedSync | DataLossFault::CrashedAtFailedSync) => {}
+            Some(
+                DataLossFault::FailedSync
+                | DataLossFault::CrashedAtFailedSync
+                | DataLossFault::LostTail,
+            ) => {}
             None => assert!(
                 damaged.is_empty(),
                 "D5: a crash looks like damage: {damaged:?} in {:?}",

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tinykv_engine::EngineError;
 use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
-use tinykv_raft::{GroupId, PeerId};
+use tinykv_raft::{GroupId, PeerId, StepError};
 use tinykv_replica::{
-    Answer, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, PersistToken, ReadError,
-    StateMachine, ValueFetch, WaiterId, read_pairs,
+    Answer, DropReason, Effect, Effects, EntryFetch, Event, Outcome, PeerMessage, PersistToken,
+    ReadError, StateMachine, ValueFetch, WaiterId, read_pairs,
 };
 
 use super::super::event::Context;
@@ -290,7 +290,11 @@ impl<S: StateMachine> Host<S> {
             Effect::PublishCommit(progress) => running.directory.publish_commit(progress),
             Effect::PublishApplied(progress) => running.directory.publish_applied(progress),
             Effect::Route(group) => drop(running.shards.moved_groups.insert(group, number)),
-            Effect::CountDropped(_) => {}
+            Effect::CountDropped(dropped) => {
+                if let DropReason::Refused(StepError::LogShortened { .. }) = dropped.reason {
+                    context.report.probe("shorter_log_noticed");
+                }
+            }
             Effect::Send(messages) => self.send(context, messages.as_slice())?,
             Effect::Write(batch) => {
                 let written = self.engine(|running| running.engine.write(batch).map(|_| ()))?;

@@ -46,6 +46,14 @@ struct DurableGroup {
     flushed: LogIndex,
 }
 
+/// The durable state of a peer that no other replica can restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Promise {
+    peer: PeerId,
+    term: Term,
+    vote: Option<PeerId>,
+}
+
 /// The contents of a store's log after a restart.
 #[derive(Debug)]
 pub(crate) struct RecoveredLog<'a> {
@@ -417,6 +425,39 @@ impl Durable {
             }
         }
         Ok(())
+    }
+
+    /// Returns the promises of a store's peers.
+    pub(crate) fn promises(&self, store: StoreId) -> Vec<Promise> {
+        let here = self.groups.iter().filter(|(key, _)| key.0 == store);
+        here.map(|(_, kept)| Promise {
+            peer: kept.peer,
+            term: kept.hard_state.term,
+            vote: kept.hard_state.vote,
+        })
+        .collect()
+    }
+
+    /// Returns whether two other stores have each entry that is durable on `store`.
+    pub(crate) fn is_replicated_elsewhere(&self, store: StoreId) -> bool {
+        let mut here = self.groups.iter().filter(|(key, _)| key.0 == store);
+        here.all(|((_, group), own)| {
+            let replicas = self.groups.iter().filter(|(key, _)| key.1 == *group);
+            let others = replicas
+                .filter(|(key, _)| key.0 != store)
+                .map(|(_, it)| it.last);
+            others
+                .filter(|last| last.term == own.last.term && *last >= own.last)
+                .count()
+                >= 2
+        })
+    }
+
+    /// Records that a stopped store may have lost any of its entries.
+    pub(crate) fn on_entries_lost(&mut self, store: StoreId) {
+        for (_, kept) in self.groups.iter_mut().filter(|(key, _)| key.0 == store) {
+            kept.last = EntryId::default();
+        }
     }
 
     /// Records that a peer has detected a possible loss of acknowledged data.

@@ -218,6 +218,10 @@ impl World {
                 .context
                 .schedule
                 .after(Duration::ZERO, SimEvent::RotDrill),
+            None if self.tail_drill.is_some() => self
+                .context
+                .schedule
+                .after(Duration::ZERO, SimEvent::TailDrill),
             None if self.has_small_disks() => self
                 .context
                 .schedule

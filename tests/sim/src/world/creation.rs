@@ -31,6 +31,7 @@ use super::rot_drill::RotDrill;
 use super::script::Script;
 use super::size::Size;
 use super::space_drill;
+use super::tail_drill::TailDrill;
 use super::{BOOTSTRAP_TIMEOUT, World};
 use crate::capacities::Capacities;
 
@@ -40,8 +41,9 @@ impl World {
         let mut size = Size::generate(setup.profile, &mut random);
         let drill = Drill::for_seed(seed, setup, &mut random);
         let network_drill = NetworkDrill::of(seed, setup);
-        let rot_drill = RotDrill::of(seed, setup);
-        let is_drill = drill.is_some() || rot_drill.is_some() || network_drill.is_some();
+        let (rot_drill, tail_drill) = (RotDrill::of(seed, setup), TailDrill::of(seed, setup));
+        let has_disk_drill = rot_drill.is_some() || tail_drill.is_some();
+        let is_drill = drill.is_some() || has_disk_drill || network_drill.is_some();
         let has_sites = focus::has_sites(seed, setup.profile);
         let is_drill = is_drill || has_sites || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
@@ -57,6 +59,7 @@ impl World {
             (size.stores, weather) = (3, Conditions::HEALTHY);
         }
         size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
+        size = tail_drill.as_ref().map_or(size, |drill| drill.resize(size));
         size = space_drill::resize(seed, setup.profile, size);
         let focus = Focus::of(seed, setup.profile);
         if let Some(focus) = focus {
@@ -81,11 +84,8 @@ impl World {
             && !is_drill
             && plot.is_none_or(Plot::keeps_all_writes)
             && (has_archive || random.chance(2));
-        let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
-        let bank = match focus {
-            Some(Focus::CommitAfterMerge) => Some(new_bank().only_region_races()),
-            _ => has_bank.then(new_bank),
-        };
+        let races_regions = focus == Some(Focus::CommitAfterMerge);
+        let bank = (has_bank || races_regions).then(|| bank(focus, &clients, &keys, random.fork()));
         let mut workload = workload::generate(&kinds, clients.len(), &mut random);
         if bank.is_some() {
             workload.allow_transactions();
@@ -115,6 +115,7 @@ impl World {
             has_wipes: focus == Some(Focus::Wipes),
             rebuild,
             rot_drill: None,
+            tail_drill,
             script: Script::new(steps.unwrap_or_default()),
             accidents: Accidents::default(),
             vanished: BTreeSet::new(),
@@ -133,6 +134,14 @@ impl World {
         .with_replica_reads(seed)
         .with_rot(rot_drill)
         .with_small_disks(seed)
+        .with_watermarks(seed)
+    }
+
+    /// Lets the logs record their syncs if the seed does.
+    fn with_watermarks(mut self, seed: u64) -> World {
+        self.context.records_watermarks =
+            self.tail_drill.is_some() || focus::records_watermarks(seed);
+        self
     }
 
     /// Limits the stores' memory or disks if the seed does.
@@ -222,6 +231,14 @@ fn clients(setup: &Setup, keys: &[String], random: &mut Prng) -> Vec<Client> {
             .map_or(usize::MAX, |most| most.max(1) as usize),
     );
     clients
+}
+
+fn bank(focus: Option<Focus>, clients: &[Client], keys: &[String], random: Prng) -> Bank {
+    let bank = Bank::new(clients.len(), keys.to_vec(), random);
+    match focus {
+        Some(Focus::CommitAfterMerge) => bank.only_region_races(),
+        _ => bank,
+    }
 }
 
 fn fault_plan(focus: Option<Focus>, plot: Option<Plot>, random: Prng) -> Plan {

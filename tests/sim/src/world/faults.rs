@@ -152,7 +152,7 @@ impl World {
 
     /// Returns whether a process's disk may lose acknowledged data. A majority of every region must
     /// keep its data.
-    fn may_lose_data(&mut self, at: StoreId) -> bool {
+    pub(super) fn may_lose_data(&mut self, at: StoreId) -> bool {
         if self.member_index(at).is_some() {
             return self.may_member_lose_data(at);
         }

@@ -102,6 +102,12 @@ pub(super) fn has_tight_limits(seed: u64) -> bool {
     matches!(seed % 100, 7 | 33 | 53 | 67)
 }
 
+/// Returns whether the seed's logs record the end of each sync. The bug bank's seeds do not, so that
+/// the frames alone must protect their data, as after a power cut.
+pub(super) fn records_watermarks(seed: u64) -> bool {
+    seed >= GATE_SEEDS
+}
+
 fn has_lagging_coordinator(seed: u64) -> bool {
     seed % 400 == 112
 }

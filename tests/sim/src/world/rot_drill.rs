@@ -98,7 +98,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the rotten table is gone, and all regions have three working voters.
+    /// Returns whether the rotten table is gone, and all regions are whole.
     fn is_repaired(&self, drill: &RotDrill) -> bool {
         let exists = |path: &PathBuf| {
             let disk = &self.stores[drill.victims - 1].host.computer.env;
@@ -106,6 +106,12 @@ impl World {
         };
         !self.is_any_store_down_or_damaged()
             && !drill.table.as_ref().is_some_and(exists)
+            && self.are_regions_whole()
+    }
+
+    /// Returns whether all repairs are over, and all regions have three working voters.
+    pub(super) fn are_regions_whole(&self) -> bool {
+        !self.is_any_store_down_or_damaged()
             // A compaction can replace the table before placement has removed its replicas.
             && self.living_members().any(|it| it.has_finished_repairs())
             && self.newest_regions().iter().all(|(group, region)| {
