@@ -1,6 +1,7 @@
 //! Processes that start on old, partial and foreign data directories, and the ways out of a loss.
 
 mod directories;
+mod log_end;
 mod losses;
 mod placement;
 mod stores;
