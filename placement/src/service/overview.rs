@@ -96,6 +96,7 @@ impl placement::placement_server::Placement for Service {
                 .map(|(holder, delay_ms)| placement::CollectionDelay { holder, delay_ms })
                 .collect(),
             zones: zones_and_hosts(view, state.settings()),
+            repair_obstacle: String::new(),
             rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),
             operators: list_running(view, now),
@@ -357,6 +358,8 @@ fn list_stores(
                 loss_obstacle: String::new(),
                 starved_us: store.starvation.delay_us.filter(|_| is_heard),
                 is_needed: persisted.is_needed(*id),
+                region_memory_bytes: 0,
+                region_memory_bytes_max: 0,
                 slow_score: store.stats.slow_score,
                 additions_max: store.addition_limit.additions_max(settings),
                 is_out_of_space: store.stats.is_out_of_space,

@@ -797,6 +797,9 @@ pub struct StoreHeartbeatRequest {
     /// The reads that its followers have served since the last heartbeat. Leaders report theirs with the region.
     #[prost(message, repeated, tag = "1037")]
     pub follower_reads: ::prost::alloc::vec::Vec<FollowerReads>,
+    /// The part of its memory budget that its regions may take, in bytes; 0 if it is unknown.
+    #[prost(uint64, tag = "1040")]
+    pub region_memory_bytes_max: u64,
 }
 /// TinyKV: the reads that a follower of a region has served.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

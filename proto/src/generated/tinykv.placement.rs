@@ -697,6 +697,9 @@ pub struct OverviewResponse {
     /// The causes that keep old versions beyond `gc_life_ms`, longest delay first.
     #[prost(message, repeated, tag = "20")]
     pub collection_delays: ::prost::alloc::vec::Vec<CollectionDelay>,
+    /// The reason why no store has room for replicas that regions lack; empty if there is none.
+    #[prost(string, tag = "26")]
+    pub repair_obstacle: ::prost::alloc::string::String,
     /// The regions by health. An older release omits it.
     #[prost(message, optional, tag = "21")]
     pub health: ::core::option::Option<HealthCounts>,
@@ -903,6 +906,12 @@ pub struct StoreStatus {
     /// If it leads nothing for lack of processor time, the delay of its timers in microseconds.
     #[prost(uint64, optional, tag = "32")]
     pub starved_us: ::core::option::Option<u64>,
+    /// The memory that its regions take, in bytes.
+    #[prost(uint64, tag = "35")]
+    pub region_memory_bytes: u64,
+    /// The part of its memory budget that its regions may take, in bytes; 0 if it is unknown.
+    #[prost(uint64, tag = "36")]
+    pub region_memory_bytes_max: u64,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]

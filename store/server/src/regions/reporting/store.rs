@@ -90,6 +90,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             cpu: *context.cpu_use.lock(),
             snapshot_bytes: platform.stats().snapshot_bytes,
             raised_fence: context.cluster.role.raised_fence(),
+            region_memory_bytes_max: 0,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
