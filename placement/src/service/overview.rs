@@ -108,6 +108,7 @@ impl placement::placement_server::Placement for Service {
                 .is_active
                 .then(|| crate::archive::record_without_secrets(&state)),
             time_ms: now_ms,
+            shortages: Vec::new(),
             backups: Some(super::backups::status(&state, now_ms)),
         }))
     }

@@ -6,7 +6,7 @@ pub struct ExamineRequest {
     pub log_level: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Vitals {
     #[prost(string, tag = "1")]
     pub version: ::prost::alloc::string::String,
@@ -30,6 +30,26 @@ pub struct Vitals {
     /// The data directory, if the process has certificates and every account of its host can enter it.
     #[prost(string, tag = "9")]
     pub open_data_dir: ::prost::alloc::string::String,
+    /// The resources that the process can run out of. An older release omits them.
+    #[prost(message, repeated, tag = "10")]
+    pub resources: ::prost::alloc::vec::Vec<ResourceUse>,
+}
+/// A process's use of one limited resource.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceUse {
+    /// One of the names in `tinykv_process::resources`, such as `disk` or `open_files`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// In bytes for the disk and for memory; otherwise a count.
+    #[prost(uint64, tag = "2")]
+    pub used: u64,
+    /// The use at which the process refuses or delays work.
+    #[prost(uint64, tag = "3")]
+    pub limit: u64,
+    /// Whether the resource has run out for longer than a peak lasts.
+    #[prost(bool, tag = "4")]
+    pub is_exhausted: bool,
 }
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

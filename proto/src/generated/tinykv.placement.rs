@@ -709,6 +709,19 @@ pub struct OverviewResponse {
     /// Placement's time, in milliseconds since 1970.
     #[prost(uint64, tag = "23")]
     pub time_ms: u64,
+    /// The resources that stores and members had run out of at the leader's last sample.
+    #[prost(message, repeated, tag = "24")]
+    pub shortages: ::prost::alloc::vec::Vec<Shortage>,
+}
+/// A resource that a process has run out of.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Shortage {
+    /// The address of the store, or the URL of the placement member.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The resource, as the process reports it.
+    #[prost(message, optional, tag = "2")]
+    pub resource: ::core::option::Option<super::explain::ResourceUse>,
 }
 /// Numbers of regions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

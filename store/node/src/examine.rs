@@ -47,6 +47,7 @@ impl<S: StateMachine> Process for NodeHandle<S> {
                 .and_then(Result::ok)
                 .map_or(open_files_max, |count| count as u64),
             open_files_max,
+            resources: Vec::new(),
             cpu_us: Some((cpu_seconds() * 1e6) as u64),
             resident_bytes: resident_bytes().unwrap_or_default(),
             wall_clock_ms: self.inner.env.wall_clock().as_millis() as u64,
