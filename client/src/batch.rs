@@ -12,6 +12,9 @@ pub const PART_KEYS_MAX: usize = 512;
 /// Maximum size of one request, in bytes. A single larger item is sent alone.
 pub const PART_BYTES_MAX: usize = 1 << 20;
 
+/// The size at which a store ends its response to a read of keys. The remaining keys are requested again.
+pub const READ_BYTES_MAX: u32 = 4 << 20;
+
 /// A keyed item that is sent in batches.
 pub trait Item {
     /// Returns the key by which the item is routed.
@@ -140,6 +143,12 @@ impl<T: Item, S: Deref<Target = [T]>> Parts<S> {
         let rest = &self.items[self.done..];
         self.covered = part_len(rest, route);
         &rest[..self.covered]
+    }
+
+    /// Leaves the last `count` items of the current request for the next one. The first item always counts
+    /// as answered, so the batch ends.
+    pub fn put_back(&mut self, count: usize) {
+        self.covered -= count.min(self.covered.saturating_sub(1));
     }
 
     /// Finishes the current call, successful or not, and returns its items. If the call never sent

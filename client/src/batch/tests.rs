@@ -91,3 +91,16 @@ fn unsent_items_are_taken_as_one_part() {
     assert_eq!(parts.take().len(), 2);
     assert_eq!(parts.point(), None);
 }
+
+#[test]
+fn items_that_were_put_back_begin_the_next_part() {
+    let items = keys(&["a", "b", "c", "d"]);
+    let mut parts = Parts::new(&items[..]);
+    parts.part(&route("", ""));
+    parts.put_back(2);
+    assert_eq!(parts.take(), &items[..2]);
+    assert_eq!(parts.part(&route("", "")), &items[2..]);
+    // A count beyond the request cannot keep the batch from ending.
+    parts.put_back(9);
+    assert_eq!(parts.take(), &items[2..3]);
+}

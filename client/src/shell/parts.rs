@@ -127,7 +127,7 @@ impl Driver {
     }
 
     /// Sends one region's group of items. This takes several requests if the region has split since
-    /// the items were grouped.
+    /// the items were grouped, or if one response cannot hold their values.
     async fn call_group<'a, T, R>(
         &self,
         from: ReadFrom,
@@ -150,6 +150,7 @@ impl Driver {
                 Err(error) if !answers.is_empty() => return Err(error.inconclusive()),
                 called => called?,
             };
+            parts.put_back(R::keys_left(&response));
             let (carried, after) = rest.split_at(parts.take().len());
             answers.push((carried, response));
             rest = after;

@@ -10,7 +10,7 @@ use super::cluster::Cluster;
 use super::lock_status::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionClient, TransactionError, convert};
 use crate::ReadFrom;
-use crate::range::Visit;
+use crate::range::{PAGE_BYTES, Visit};
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
 
@@ -200,12 +200,14 @@ impl Visit for Pages {
             start_key,
             end_key,
             limit: PAGE_LOCKS,
+            bytes_max: PAGE_BYTES,
         }
     }
 
     fn on_answer(&mut self, route: &Route, answer: kvrpcpb::ScanLockResponse) {
+        let rest = &answer.resume_key;
         match answer.locks.last() {
-            Some(last) if answer.locks.len() >= PAGE_LOCKS as usize => {
+            Some(last) if !rest.is_empty() && route.bounds().contains(rest) => {
                 self.walk.resume_from(successor(&last.key));
             }
             _ if answer.error.is_some() => {}

@@ -223,6 +223,7 @@ impl Visit for Pages {
             start_key,
             end_key,
             limit: self.limit(),
+            bytes_max: PAGE_BYTES,
             version: self.version.0,
             key_only: self.keys_only,
             reverse: self.direction == Direction::Reverse,
@@ -233,12 +234,13 @@ impl Visit for Pages {
     fn on_answer(&mut self, route: &Route, answer: kvrpcpb::ScanResponse) {
         let pairs = &answer.pairs;
         if answer.error.is_none() && pairs.iter().all(|pair| pair.error.is_none()) {
-            match pairs.last() {
-                Some(last) if pairs.len() >= self.limit() as usize => self.resume_after(&last.key),
-                _ => self.walk.finish_region(route),
-            }
             let bytes = pairs.iter().map(|pair| pair.key.len() + pair.value.len());
             let bytes = bytes.sum::<usize>() as u64;
+            let is_full = pairs.len() >= self.limit() as usize || bytes >= u64::from(PAGE_BYTES);
+            match pairs.last() {
+                Some(last) if is_full => self.resume_after(&last.key),
+                _ => self.walk.finish_region(route),
+            }
             if let Some(of_each) = bytes.checked_div(pairs.len() as u64) {
                 let fitting = u64::from(PAGE_BYTES) / of_each.max(1);
                 self.pairs_max = fitting.clamp(1, u64::from(PAGE_PAIRS)) as u32;

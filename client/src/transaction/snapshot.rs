@@ -13,7 +13,7 @@ use super::lock_status::Requester;
 use super::scan::TransactionScan;
 use super::{Timestamp, TransactionError};
 use crate::ReadFrom;
-use crate::batch::sort_and_deduplicate;
+use crate::batch::{READ_BYTES_MAX, sort_and_deduplicate};
 use crate::range::Scan;
 use crate::routing::Point;
 
@@ -105,6 +105,7 @@ impl Snapshot {
                 context: Some(context.clone()),
                 keys: keys.to_vec(),
                 version: self.version.0,
+                bytes_max: READ_BYTES_MAX,
             };
             let (driver, deadline) = (&self.cluster.driver, resolver.deadline);
             let answers = driver

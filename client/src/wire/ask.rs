@@ -29,6 +29,11 @@ pub trait Ask: Message + 'static {
     fn conflict(_response: &Self::Response) -> Option<Conflict> {
         None
     }
+
+    /// Returns the number of keys at the end of the request that the store left out of a full response.
+    fn keys_left(_response: &Self::Response) -> usize {
+        0
+    }
 }
 
 /// Returns a response's error string unless it is empty.
@@ -58,7 +63,7 @@ fn error_in_pairs(pairs: &[KvPair]) -> Option<String> {
 }
 
 macro_rules! ask {
-    ($request:ty, $response:ty, $access:ident, $refusal:expr $(, conflict: $conflict:ident)?) => {
+    ($request:ty, $response:ty, $access:ident, $refusal:expr $(, conflict: $conflict:ident)? $(, partial: $left:ident)?) => {
         impl Ask for $request {
             type Response = $response;
 
@@ -85,6 +90,12 @@ macro_rules! ask {
                     conflict(response.conflict())
                 }
             )?
+
+            $(
+                fn keys_left(response: &$response) -> usize {
+                    response.$left as usize
+                }
+            )?
         }
     };
 }
@@ -99,7 +110,8 @@ ask!(
     kvrpcpb::RawBatchGetRequest,
     kvrpcpb::RawBatchGetResponse,
     Read,
-    |it| error_in_pairs(&it.pairs)
+    |it| error_in_pairs(&it.pairs),
+    partial: keys_left
 );
 ask!(
     kvrpcpb::RawScanRequest,

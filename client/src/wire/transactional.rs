@@ -31,7 +31,7 @@ fn refusal_of_call(errors: &[kvrpcpb::KeyError]) -> Option<String> {
 }
 
 macro_rules! ask {
-    ($($request:ident => $response:ident $([$errors:ident])?),* $(,)?) => {$(
+    ($($request:ident => $response:ident $([$errors:ident])? $({$left:ident})?),* $(,)?) => {$(
         impl Ask for kvrpcpb::$request {
             type Response = kvrpcpb::$response;
 
@@ -54,13 +54,19 @@ macro_rules! ask {
             fn refusal(_response: &Self::Response) -> Option<String> {
                 None$(.or(refusal_of_call(&_response.$errors)))?
             }
+
+            $(
+                fn keys_left(response: &Self::Response) -> usize {
+                    response.$left as usize
+                }
+            )?
         }
     )*};
 }
 
 ask!(
     GetRequest => GetResponse,
-    BatchGetRequest => BatchGetResponse,
+    BatchGetRequest => BatchGetResponse {keys_left},
     ScanRequest => ScanResponse,
     PrewriteRequest => PrewriteResponse [errors],
     CommitRequest => CommitResponse,

@@ -378,6 +378,10 @@ pub struct RawBatchGetRequest {
     /// Column family; empty or `default`.
     #[prost(string, tag = "3")]
     pub cf: ::prost::alloc::string::String,
+    /// TinyKV extension: ends the response after the pair with which it reaches about this many bytes,
+    /// and sets `keys_left`. 0 reads all keys.
+    #[prost(uint32, tag = "1000")]
+    pub bytes_max: u32,
 }
 /// The values of the requested keys that exist.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -388,6 +392,9 @@ pub struct RawBatchGetResponse {
     /// The pairs in request order, or a single pair with an error if the request was rejected.
     #[prost(message, repeated, tag = "2")]
     pub pairs: ::prost::alloc::vec::Vec<KvPair>,
+    /// TinyKV extension: the number of keys at the end of the request that were not read.
+    #[prost(uint32, tag = "1000")]
+    pub keys_left: u32,
 }
 /// Stores one value.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -821,6 +828,10 @@ pub struct ScanRequest {
     /// Not supported.
     #[prost(uint32, tag = "8")]
     pub sample_step: u32,
+    /// TinyKV extension: ends the response after the pair with which its keys and values reach this many
+    /// bytes, or earlier if it has a lock. 0 means no limit.
+    #[prost(uint32, tag = "1000")]
+    pub bytes_max: u32,
 }
 /// The pairs of a range.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -847,6 +858,10 @@ pub struct BatchGetRequest {
     /// The read timestamp: commits up to it are visible.
     #[prost(uint64, tag = "3")]
     pub version: u64,
+    /// TinyKV extension: ends the response after the pair with which it reaches about this many bytes,
+    /// and sets `keys_left`. 0 reads all keys.
+    #[prost(uint32, tag = "1000")]
+    pub bytes_max: u32,
 }
 /// The values of the requested keys that exist.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -860,6 +875,9 @@ pub struct BatchGetResponse {
     /// An error that failed the whole request.
     #[prost(message, optional, tag = "5")]
     pub error: ::core::option::Option<KeyError>,
+    /// TinyKV extension: the number of keys at the end of the request that were not read.
+    #[prost(uint32, tag = "1000")]
+    pub keys_left: u32,
 }
 /// A transaction's operation on one key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1271,6 +1289,10 @@ pub struct ScanLockRequest {
     /// The end key, exclusive.
     #[prost(bytes = "bytes", tag = "5")]
     pub end_key: ::prost::bytes::Bytes,
+    /// TinyKV extension: ends the response after the lock with which it reaches about this many bytes.
+    /// 0 means no limit.
+    #[prost(uint32, tag = "1000")]
+    pub bytes_max: u32,
 }
 /// The locks in a range.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1284,7 +1306,7 @@ pub struct ScanLockResponse {
     /// The locks, in key order.
     #[prost(message, repeated, tag = "3")]
     pub locks: ::prost::alloc::vec::Vec<LockInfo>,
-    /// TinyKV extension: the key at which to resume after the end of the region or the limit. Empty if
+    /// TinyKV extension: the key at which to resume after the end of the region or a limit. Empty if
     /// the range is complete.
     #[prost(bytes = "bytes", tag = "1000")]
     pub resume_key: ::prost::bytes::Bytes,

@@ -17,7 +17,11 @@ const MEMORY_KEYS_MAX: usize = 256;
 /// The results of a read from memory that missed some of its keys. They serve only the next read,
 /// and only if it is from disk. That read must have the same keys and the same snapshot.
 #[derive(Clone, Debug)]
-pub struct Progress<T>(RefCell<Option<Partial<T>>>);
+pub struct Progress<T> {
+    partial: RefCell<Option<Partial<T>>>,
+    /// The read ends after the key with which its results reach this size.
+    bytes_max: usize,
+}
 
 #[derive(Clone, Debug)]
 struct Partial<T> {
@@ -29,13 +33,21 @@ struct Partial<T> {
 
 impl<T> Default for Progress<T> {
     fn default() -> Progress<T> {
-        Progress(RefCell::new(None))
+        Progress::up_to(usize::MAX)
     }
 }
 
 impl<T> Progress<T> {
-    /// Returns each key with its result, calling `read` for those that have none yet. `size` returns
-    /// a result's size in the response, in bytes.
+    /// Begins a read that leaves out the remaining keys once its results have `bytes_max` bytes.
+    pub fn up_to(bytes_max: usize) -> Progress<T> {
+        Progress {
+            partial: RefCell::new(None),
+            bytes_max,
+        }
+    }
+
+    /// Returns the leading keys with their results, calling `read` for those that have none yet. `size`
+    /// returns a result's size in the response, in bytes.
     ///
     /// # Errors
     /// Returns `NotCached` if `read` did for any key, and otherwise the first error of `read` or of
@@ -46,16 +58,16 @@ impl<T> Progress<T> {
         keys: &'a [Bytes],
         mut read: impl FnMut(&[u8]) -> Result<T, ViewError>,
         size: impl Fn(&[u8], &T) -> usize,
-    ) -> Result<impl Iterator<Item = (&'a Bytes, T)>, ViewError> {
+    ) -> Result<impl ExactSizeIterator<Item = (&'a Bytes, T)>, ViewError> {
         let sequence = view.snapshot.sequence();
-        let earlier = self.0.take();
+        let earlier = self.partial.take();
         let earlier = earlier.filter(|it| view.depth == ReadTier::Disk && it.sequence == sequence);
         if view.depth == ReadTier::Memory && keys.len() > MEMORY_KEYS_MAX {
             return Err(ViewError::NotCached);
         }
         let mut results = earlier.map_or_else(Vec::new, |it| it.results);
         results.resize_with(keys.len(), || None);
-        let mut bytes = 0;
+        let (mut bytes, mut count) = (0, 0);
         for (key, result) in keys.iter().zip(&mut results) {
             if result.is_none() {
                 *result = match read(key) {
@@ -65,11 +77,17 @@ impl<T> Progress<T> {
             }
             bytes += result.as_ref().map_or(0, |result| size(key, result));
             view.reserve(bytes)?;
+            count += 1;
+            if bytes >= self.bytes_max {
+                break;
+            }
         }
+        results.truncate(count);
         if results.iter().any(Option::is_none) {
-            self.0.replace(Some(Partial { sequence, results }));
+            self.partial.replace(Some(Partial { sequence, results }));
             return Err(ViewError::NotCached);
         }
-        Ok(keys.iter().zip(results.into_iter().flatten()))
+        let results = results.into_iter().map(|it| it.expect("none is missing"));
+        Ok(keys.iter().zip(results))
     }
 }

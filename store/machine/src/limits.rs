@@ -157,6 +157,14 @@ pub fn scan_keys_max(limit: u32) -> usize {
     (limit as usize).min(SCAN_KEYS_MAX + 1)
 }
 
+/// Converts a request's limit on the size of its response, in which 0 means no limit.
+pub fn response_bytes_max(bytes_max: u32) -> usize {
+    match bytes_max {
+        0 => usize::MAX,
+        bytes => bytes as usize,
+    }
+}
+
 /// Refuses the result of a scan that [`scan_keys_max`] may have cut short.
 pub fn check_scan(limit: u32, found: usize) -> Result<(), RequestError> {
     if found.min(limit as usize) > SCAN_KEYS_MAX {

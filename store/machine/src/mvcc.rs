@@ -31,6 +31,37 @@ pub enum KeyRead {
     Locked(Box<Lock>),
 }
 
+impl KeyRead {
+    /// Returns the approximate bytes that this result of `key` adds to a response.
+    pub fn response_bytes(&self, key: &[u8]) -> usize {
+        match self {
+            KeyRead::Value(value, _) => key.len() + value.len(),
+            KeyRead::Nothing => 0,
+            KeyRead::Locked(lock) => {
+                let secondaries: usize = lock.secondaries.iter().map(Bytes::len).sum();
+                2 * key.len() + lock.primary.len() + secondaries
+            }
+        }
+    }
+}
+
+/// The size of one page of a scan. The page ends with the entry that reaches either limit.
+#[derive(Clone, Copy, Debug)]
+pub struct PageLimit {
+    /// Maximum number of entries.
+    pub keys: usize,
+    /// The size of the entries, in bytes.
+    pub bytes: usize,
+}
+
+impl PageLimit {
+    /// The whole range in one page.
+    pub const NONE: PageLimit = PageLimit {
+        keys: usize::MAX,
+        bytes: usize::MAX,
+    };
+}
+
 /// A range of user keys. Empty bounds mean unbounded.
 #[derive(Clone, Debug)]
 pub struct KeyRange {
@@ -156,7 +187,7 @@ impl View<'_> {
         reader: &Reader,
         range: &KeyRange,
         order: Order,
-        keys_max: usize,
+        limit: PageLimit,
         values: Values,
     ) -> Result<Vec<(Bytes, KeyRead)>, ViewError> {
         let mut newest = self.records(Kind::Newest, range, order)?;
@@ -164,8 +195,8 @@ impl View<'_> {
         // Scan locks too, since a key without a version may be locked. Stop where the keys stop,
         // because the tombstones of all recent locks may follow the last key.
         let mut locks = self.records(Kind::Lock, range, order)?;
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        while found.len() < keys_max {
+        let (mut found, mut bytes, mut skipped_bytes) = (Vec::new(), 0, 0);
+        while found.len() < limit.keys && bytes < limit.bytes {
             let heads = [newest.key(), locks.key()].into_iter().flatten();
             let next = match order {
                 Order::Forward => heads.min(),
@@ -179,14 +210,13 @@ impl View<'_> {
             }
             locks.take(&key)?;
             newest.take(&key)?;
-            bytes += key.len();
-            match &shown {
-                KeyRead::Nothing => continue,
-                KeyRead::Value(value, _) => bytes += value.len(),
-                KeyRead::Locked(_) => {}
+            if matches!(shown, KeyRead::Nothing) {
+                skipped_bytes += key.len();
+                continue;
             }
+            bytes += shown.response_bytes(&key);
             // Bodies are looked up, so the iterators do not limit them.
-            if self.depth == ReadTier::Memory && bytes > MEMORY_SCAN_BYTES_MAX {
+            if self.depth == ReadTier::Memory && bytes + skipped_bytes > MEMORY_SCAN_BYTES_MAX {
                 return Err(ViewError::NotCached);
             }
             self.reserve(bytes)?;
@@ -200,12 +230,12 @@ impl View<'_> {
     pub fn locks(
         &self,
         range: &KeyRange,
-        locks_max: usize,
+        limit: PageLimit,
         wanted: impl Fn(&Lock) -> bool,
     ) -> Result<(Vec<(Bytes, Lock)>, Bytes), ViewError> {
         let mut records = self.records(Kind::Lock, range, Order::Forward)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
-        while found.len() < locks_max {
+        while found.len() < limit.keys && bytes < limit.bytes {
             let Some(key) = records.key().cloned() else {
                 break;
             };

@@ -293,6 +293,7 @@ impl Tikv for Node {
         Ok(Response::new(kvrpcpb::RawBatchGetResponse {
             region_error,
             pairs,
+            keys_left: 0,
         }))
     }
 

@@ -155,6 +155,15 @@ pub struct ScanResult {
     pub ttls_ms: Vec<u64>,
 }
 
+/// The result of a batch get.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BatchResult {
+    /// The keys that exist and their values, in request order.
+    pub pairs: Vec<(Bytes, Bytes)>,
+    /// The number of keys at the end of the request that were not read.
+    pub keys_left: usize,
+}
+
 /// The result of a count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CountResult {
@@ -237,16 +246,18 @@ impl View<'_> {
         space: Space,
         keys: &[Bytes],
     ) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
-        self.resume_batch_get(space, keys, &Progress::default())
+        let read = self.resume_batch_get(space, keys, &Progress::default())?;
+        Ok(read.pairs)
     }
 
-    /// Like [`View::batch_get`], but a read from disk continues the preceding read from memory.
+    /// Like [`View::batch_get`], but a read from disk continues the preceding read from memory, and
+    /// `progress` may limit the size.
     pub fn resume_batch_get(
         &self,
         space: Space,
         keys: &[Bytes],
         progress: &Progress<Option<Bytes>>,
-    ) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
+    ) -> Result<BatchResult, ViewError> {
         let mut time = None;
         let read = |key: &[u8]| match self.get_stored(space, key)? {
             Some(stored) => self
@@ -260,8 +271,12 @@ impl View<'_> {
             value.map_or(0, |value| key.len() + value.len() + PAIR_OVERHEAD)
         };
         let values = progress.read(self, keys, read, size)?;
+        let keys_left = keys.len() - values.len();
         let pairs = values.filter_map(|(key, value)| value.map(|value| (key.clone(), value)));
-        Ok(pairs.collect())
+        Ok(BatchResult {
+            pairs: pairs.collect(),
+            keys_left,
+        })
     }
 
     /// Returns the time from which a time to live is measured, or 0 if it is unknown. The store that set the

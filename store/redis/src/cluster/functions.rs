@@ -86,7 +86,7 @@ impl FunctionStore {
         for _ in 0..ATTEMPTS_MAX {
             let pairs = self
                 .client
-                .batch_get(keys().to_vec())
+                .batch_get_uncut(keys().to_vec())
                 .await
                 .map_err(error_reply)?;
             let find = |key| Some(pairs.iter().find(|pair| pair.0 == key)?.1.clone());

@@ -42,7 +42,7 @@ async fn get_many(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
     let mut values = Vec::with_capacity(keys.len());
     let mut bytes = 0;
     for keys in keys.chunks(KEYS_AT_ONCE) {
-        let found = client.batch_get(keys.to_vec()).await?;
+        let found = client.batch_get_uncut(keys.to_vec()).await?;
         let found: HashMap<Bytes, Bytes> = found.into_iter().collect();
         for key in keys {
             let value = found.get(key);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_machine::limits::{self, RequestError};
-use tinykv_machine::mvcc::{KeyRange, KeyRead};
+use tinykv_machine::mvcc::{KeyRange, KeyRead, PageLimit};
 use tinykv_machine::raw::read::{Order, Values};
 use tinykv_process::security::{AuditEntry, Session};
 use tinykv_proto::kvrpcpb as pb;
@@ -63,8 +63,10 @@ impl Call for pb::BatchGetRequest {
         let to = Destination::new(self.context.as_ref(), "", deadline)?
             .at_any_replica(self.context.as_ref());
         let reader = build_reader(self.context.as_ref(), self.version, false)?;
-        let shown = calls.read_keys(&to, reader, self.keys).await?;
+        let (count, bytes_max) = (self.keys.len(), limits::response_bytes_max(self.bytes_max));
+        let shown = calls.read_keys(&to, reader, self.keys, bytes_max).await?;
         Ok(pb::BatchGetResponse {
+            keys_left: (count - shown.len()) as u32,
             pairs: pairs_to_proto(shown),
             ..pb::BatchGetResponse::default()
         })
@@ -93,14 +95,17 @@ impl Call for pb::ScanRequest {
             (self.start_key, self.end_key, Order::Forward)
         };
         let range = KeyRange { lower, upper };
-        let keys_max = limits::scan_keys_max(self.limit);
+        let limit = PageLimit {
+            keys: limits::scan_keys_max(self.limit),
+            bytes: limits::response_bytes_max(self.bytes_max),
+        };
         let values = if self.key_only {
             Values::Omitted
         } else {
             Values::Included
         };
         let shown = calls
-            .read_range(&to, reader, range, order, keys_max, values)
+            .read_range(&to, reader, range, order, limit, values)
             .await?;
         limits::check_scan(self.limit, shown.len())?;
         Ok(pb::ScanResponse {
@@ -304,6 +309,10 @@ impl Call for pb::ScanLockRequest {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
+        let limit = PageLimit {
+            keys: locks_max,
+            bytes: limits::response_bytes_max(self.bytes_max),
+        };
         let version = Timestamp(self.max_version);
         // Wait for open commits, so that a response without older locks is reliable.
         let wanted = ReadKeys::Range(range.clone());
@@ -311,7 +320,7 @@ impl Call for pb::ScanLockRequest {
             .await_commits_without_history(&to, version, &wanted)
             .await?;
         let began = move |lock: &Lock| lock.start <= version;
-        let (locks, resume_key) = calls.locks(&to, range, locks_max, began).await?;
+        let (locks, resume_key) = calls.locks(&to, range, limit, began).await?;
         let infos = locks.iter().map(|(key, lock)| lock_info(key, lock));
         Ok(pb::ScanLockResponse {
             locks: infos.collect(),

@@ -8,7 +8,7 @@ use tinykv_command::{Operation, Reply};
 use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, RequestError};
-use tinykv_machine::mvcc::{KeyRange, KeyRead};
+use tinykv_machine::mvcc::{KeyRange, KeyRead, PageLimit};
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::{Order, Values, View, ViewError};
 use tinykv_machine::space::{self, Space};
@@ -32,6 +32,12 @@ use crate::serve::{ServeError, load};
 /// up when the entry is applied.
 pub(crate) const KEYS_MAX: usize = 1024;
 
+/// The locks that a store reads at once to resolve them.
+pub(crate) const LOCKS_PAGE: PageLimit = PageLimit {
+    keys: KEYS_MAX,
+    bytes: 2 << 20,
+};
+
 /// The outcome of a command, or the reasons it was rejected without effect.
 pub(crate) type Outcome = Result<Answer, Vec<Refusal>>;
 
@@ -43,28 +49,26 @@ impl MvccService {
         reader: Reader,
         key: Bytes,
     ) -> Result<KeyRead, ServeError> {
-        let mut shown = self.read_keys(to, reader, vec![key]).await?;
+        let mut shown = self.read_keys(to, reader, vec![key], usize::MAX).await?;
         Ok(shown.pop().map_or(KeyRead::Nothing, |(_, shown)| shown))
     }
 
-    /// Reads several keys at the reader's timestamp.
+    /// Reads several keys at the reader's timestamp. It leaves out the rest once the results have `bytes_max` bytes.
     pub(crate) async fn read_keys(
         &self,
         to: &Destination,
         reader: Reader,
         keys: Vec<Bytes>,
+        bytes_max: usize,
     ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         check_keys(to.space, &keys)?;
         let wanted = ReadKeys::Keys(keys.clone());
         let to = self.register_read(*to, reader.version, &wanted).await?;
         let asked = keys.clone();
-        let progress = Progress::default();
+        let progress = Progress::up_to(bytes_max);
         let read = move |view: &View<'_>| -> Result<Vec<_>, ViewError> {
             view.check_version(reader.version)?;
-            let size = |key: &[u8], shown: &KeyRead| match shown {
-                KeyRead::Value(value, _) => key.len() + value.len(),
-                KeyRead::Nothing | KeyRead::Locked(_) => 0,
-            };
+            let size = |key: &[u8], shown: &KeyRead| shown.response_bytes(key);
             let shown = progress.read(view, &keys, |key| view.read_key(&reader, key), size)?;
             Ok(shown.map(|(key, shown)| (key.clone(), shown)).collect())
         };
@@ -74,7 +78,7 @@ impl MvccService {
             FirstAttempt::Memory,
             |region| check_in_region(region, &asked),
             read,
-            |shown, traffic| record_read(traffic, asked.len(), shown),
+            |shown, traffic| record_read(traffic, shown.len(), shown),
         )
         .await
     }
@@ -86,19 +90,19 @@ impl MvccService {
         reader: Reader,
         range: KeyRange,
         order: Order,
-        keys_max: usize,
+        limit: PageLimit,
         values: Values,
     ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         let wanted = ReadKeys::Range(range.clone());
         let to = self.register_read(*to, reader.version, &wanted).await?;
         let read = move |view: &View<'_>| {
             view.check_version(reader.version)?;
-            view.read_range(&reader, &range, order, keys_max, values)
+            view.read_range(&reader, &range, order, limit, values)
         };
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::for_scan(keys_max),
+            FirstAttempt::for_scan(limit.keys),
             |_| Ok(()),
             read,
             |shown, traffic| record_read(traffic, 1, shown),
@@ -106,16 +110,16 @@ impl MvccService {
         .await
     }
 
-    /// Returns up to `locks_max` matching locks in a range, clamped to the region, and the key to
+    /// Returns a page of the matching locks in a range, clamped to the region, and the key to
     /// resume from.
     pub(crate) async fn locks(
         &self,
         to: &Destination,
         range: KeyRange,
-        locks_max: usize,
+        limit: PageLimit,
         wanted: impl Fn(&Lock) -> bool + Clone + Send + 'static,
     ) -> Result<(Vec<(Bytes, Lock)>, Bytes), ServeError> {
-        let read = move |view: &View<'_>| view.locks(&range, locks_max, &wanted);
+        let read = move |view: &View<'_>| view.locks(&range, limit, &wanted);
         self.read(
             &to.target,
             to.deadline,

@@ -28,6 +28,7 @@ use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Gone;
 
+use super::commands::LOCKS_PAGE;
 use crate::context::StoreContext;
 use crate::context::background::{forget_unled, published_state};
 use crate::context::background::{leads_first_region, propose, read_region};
@@ -86,6 +87,7 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
             max_version: safe_point.0,
             start_key: start_key.clone(),
             limit: LOCKS_AT_ONCE,
+            bytes_max: LOCKS_PAGE.bytes as u32,
             ..pb::ScanLockRequest::default()
         });
         let answer = call_leader(platform, &start_key, call).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_machine::limits::{self, RequestError};
-use tinykv_machine::mvcc::{KeyRange, KeyRead};
+use tinykv_machine::mvcc::{KeyRange, KeyRead, PageLimit};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::command::{Assertion, LockKeys};
@@ -204,7 +204,7 @@ impl Call for pb::PessimisticRollbackRequest {
         let keys = if self.keys.is_empty() {
             let is_own =
                 move |lock: &Lock| lock.start == start && lock.intent == Intent::Pessimistic;
-            let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_own);
+            let all = calls.locks(&to, KeyRange::ALL, PageLimit::NONE, is_own);
             let keys = all.await?.0.into_iter().map(|(key, _)| key);
             keys.filter(|key| calls.has_access(tinykv_access::Level::Write, key))
                 .collect()

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use tinykv_access::Level;
-use tinykv_machine::mvcc::KeyRange;
+use tinykv_machine::mvcc::{KeyRange, PageLimit};
 use tinykv_machine::space::Space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb as pb;
@@ -30,7 +30,7 @@ use tinykv_transaction::record::{Intent, Lock};
 use tinykv_transaction::{Command, Timestamp};
 
 use super::MvccService;
-use super::commands::{KEYS_MAX, Outcome};
+use super::commands::{LOCKS_PAGE, Outcome};
 use super::errors::to_key_error;
 use crate::context::platform::{RegionAnswer, RegionCall};
 use crate::serve::ServeError;
@@ -323,7 +323,7 @@ impl Call for pb::ResolveLockRequest {
         let starts: Vec<u64> = told.keys().copied().collect();
         let is_theirs = move |lock: &Lock| starts.contains(&lock.start.0);
         let locks = if self.keys.is_empty() {
-            let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_theirs);
+            let all = calls.locks(&to, KeyRange::ALL, PageLimit::NONE, is_theirs);
             all.await?.0
         } else {
             let mut locks = calls.locks_on(&to, self.keys).await?;
@@ -333,7 +333,7 @@ impl Call for pb::ResolveLockRequest {
                 let is_sibling = move |lock: &Lock| is_theirs(lock) && lock.primary == primary;
                 locks.extend(
                     calls
-                        .locks(&to, KeyRange::ALL, KEYS_MAX, is_sibling)
+                        .locks(&to, KeyRange::ALL, LOCKS_PAGE, is_sibling)
                         .await?
                         .0,
                 );

@@ -9,7 +9,9 @@ use tinykv_command::{Operation, Reply, Swap};
 use tinykv_machine::batch::Progress;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::raw::ranges::{BatchScanOptions, Checksum, Range};
-use tinykv_machine::raw::read::{CountResult, Order, Scan, ScanResult, Values, View, ViewError};
+use tinykv_machine::raw::read::{
+    BatchResult, CountResult, Order, Scan, ScanResult, Values, View, ViewError,
+};
 use tinykv_machine::space::Space;
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_proto::kvrpcpb as pb;
@@ -85,13 +87,14 @@ impl RawService {
         &self,
         to: &Destination,
         keys: Vec<Bytes>,
-    ) -> Result<Vec<(Bytes, Bytes)>, ServeError> {
+        bytes_max: usize,
+    ) -> Result<BatchResult, ServeError> {
         let space = to.space;
         for key in &keys {
             space.check_key(key)?;
         }
         let (inside, asked) = (keys.clone(), keys.clone());
-        let progress = Progress::default();
+        let progress = Progress::up_to(bytes_max);
         let first_key = keys.first().map_or(&[][..], |it| it);
         self.read(
             &to.target,
@@ -99,7 +102,10 @@ impl RawService {
             self.shared.cache_misses.take(first_key),
             move |region| check_in_region(space, region, &inside),
             move |view| view.resume_batch_get(space, &keys, &progress),
-            |found, traffic| load::on_batch_get(traffic, space, &asked, found),
+            |found, traffic| {
+                let read = &asked[..asked.len() - found.keys_left];
+                load::on_batch_get(traffic, space, read, &found.pairs);
+            },
         )
         .await
     }

@@ -54,10 +54,12 @@ impl Call for pb::RawBatchGetRequest {
     ) -> Result<pb::RawBatchGetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
             .at_any_replica(self.context.as_ref());
-        let found = calls.batch_get(&to, self.keys).await?;
+        let bytes_max = limits::response_bytes_max(self.bytes_max);
+        let found = calls.batch_get(&to, self.keys, bytes_max).await?;
         Ok(pb::RawBatchGetResponse {
             region_error: None,
-            pairs: pairs_to_proto(found),
+            pairs: pairs_to_proto(found.pairs),
+            keys_left: found.keys_left as u32,
         })
     }
 }

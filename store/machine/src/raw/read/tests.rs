@@ -270,6 +270,28 @@ fn a_batch_get_reads_only_its_cache_misses_from_disk() {
     assert_eq!(read(ReadTier::Disk), r#"aBcD: Ok("aBcD")"#);
 }
 
+#[test]
+fn a_limited_batch_get_ends_with_the_key_that_reaches_its_limit() {
+    let tree = Tree::new(region(b"", b""), 0, &Values::new());
+    let keys = ["a", "B", "c", "D"].map(Bytes::from);
+    for (bytes_max, expected) in [(1, "a"), (10, "a"), (11, "aB"), (30, "aBc"), (99, "aBcD")] {
+        let progress = Progress::up_to(bytes_max);
+        // Capital keys are not in memory, so the read from memory gets further than the one from disk.
+        let read = |depth| {
+            let look_up = |key: &[u8]| match key[0] {
+                b'A'..=b'Z' if depth == ReadTier::Memory => Err(ViewError::NotCached),
+                letter => Ok(char::from(letter)),
+            };
+            tree.view(depth, |view| {
+                let results = progress.read(view, &keys, look_up, |_, _| 10);
+                results.map(|it| it.map(|(_, result)| result).collect::<String>())
+            })
+        };
+        let results = read(ReadTier::Memory).or_else(|_| read(ReadTier::Disk));
+        assert_eq!(results.expect("read"), expected);
+    }
+}
+
 /// Pinned: clients compare these sums with those of other clusters.
 #[test]
 fn a_checksum_covers_live_pairs_in_any_order() {
