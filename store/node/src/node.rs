@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tinykv_env::Env;
+use tinykv_lsm::Lsm;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity};
 use tinykv_process::spawn::{FatalHandler, Tasks, Threads};
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    CatchUpCounts, Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
+    CatchUpCounts, Event, KeyRange, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
     divide_recovered,
 };
 use tokio::runtime::Handle;
@@ -29,6 +30,7 @@ use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
+use crate::storage::intake::SnapshotRoom;
 use crate::storage::spare_segment::SpareSegment;
 use crate::storage::{RecoveredState, Storage};
 use crate::threads::balancer::Balancer;
@@ -42,7 +44,7 @@ use crate::threads::throttle::Throttle;
 use crate::threads::waiters::Waiters;
 use crate::threads::wal_queue::WalQueue;
 use crate::threads::wal_thread::WalThread;
-use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};
+use crate::transport::snapshot::{Received, SnapshotFiles, SnapshotReceiver, SnapshotSender};
 use crate::transport::{IncomingConnections, PeerService, Resolver, Transport};
 
 /// Maximum time to wait for the transport's tasks to exit.
@@ -149,7 +151,7 @@ impl<S: StateMachine> Node<S> {
         )?;
         let tasks = common.transport.tasks();
         let handle = common.handle(&parts.storage);
-        let receiver = common.snapshot_receiver(&files);
+        let receiver = common.snapshot_receiver(&files, handle.lsm());
         let wal_threads = Threads::new(parts.fatal.clone());
         common.start_log(parts.storage, files, &wal_threads)?;
         common
@@ -386,12 +388,24 @@ impl<S: StateMachine> SharedState<S> {
         Ok(())
     }
 
-    fn snapshot_receiver(&self, files: &SnapshotFiles) -> SnapshotReceiver {
+    fn snapshot_receiver(&self, files: &SnapshotFiles, lsm: &Lsm) -> SnapshotReceiver {
         let shards = Arc::clone(&self.shards);
         let (throttle, directory) = (Arc::clone(&self.throttle), Arc::clone(&self.directory));
-        let has_data = move |group| {
-            let entry = directory.group(group);
-            entry.is_some_and(|it| it.view().state.is_some())
+        let takes_more = {
+            let (lsm, throttle) = (lsm.clone(), Arc::clone(&throttle));
+            move |received: Received| {
+                let state = directory
+                    .group(received.group)
+                    .and_then(|it| it.view().state.clone());
+                let size = |range: &KeyRange| lsm.raw_bytes(&range.start, &range.end);
+                let room = SnapshotRoom {
+                    received_bytes: received.bytes,
+                    replaced_bytes: state.map(|it| S::ranges(&it.region).iter().map(size).sum()),
+                    spare_bytes: lsm.spare_bytes(),
+                    is_out_of_space: throttle.is_out_of_space(),
+                };
+                room.takes_more()
+            }
         };
         let backlog = Arc::clone(&self.throttle);
         SnapshotReceiver::new(
@@ -400,9 +414,8 @@ impl<S: StateMachine> SharedState<S> {
             self.pool.clone(),
             S::ranges,
             move |received| match received {
-                _ if !throttle.is_out_of_space() => true,
-                None => throttle.accepts_snapshots(),
-                Some(it) => has_data(it.group) && throttle.disk().takes_replacement(it.bytes),
+                None => !throttle.is_out_of_space() || throttle.accepts_snapshots(),
+                Some(received) => takes_more(received),
             },
             move || backlog.compaction_is_behind(),
             move |snapshot| shards.post(Event::SnapshotReceived(Box::new(snapshot))),

@@ -3,6 +3,7 @@
 pub mod fatal_errors;
 pub mod flushed;
 pub(crate) mod install;
+pub(crate) mod intake;
 pub mod leader_priority;
 pub mod reserve;
 pub(crate) mod spare_segment;

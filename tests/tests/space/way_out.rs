@@ -197,6 +197,20 @@ fn a_leader_with_room_refuses_writes_that_its_full_followers_cannot_take() {
 }
 
 #[test]
+fn a_full_follower_recovers_once_its_keys_are_deleted() {
+    let Some((cluster, disks)) = on_disks(3, "a full follower") else {
+        return;
+    };
+    disks[2].leave_free(280 * MIB);
+    let pairs = pairs_of(100_000, "k/", 300);
+    with_client(&cluster, async |it| it.batch_put(pairs).await);
+    wait_until(&cluster, || output(&cluster, "status").contains(" has no "));
+
+    cluster.json("del --prefix k/ --yes");
+    wait_until(&cluster, || cluster.ctl(&["status"]).status.success());
+}
+
+#[test]
 fn a_store_without_room_to_flush_is_a_problem_with_a_remedy() {
     let Some((cluster, disks)) = on_disks(1, "a store without room") else {
         return;

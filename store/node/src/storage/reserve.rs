@@ -47,8 +47,11 @@ const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The time for which jobs must lack room before that is reported.
 const LACKS_ROOM_AFTER: Duration = Duration::from_secs(5);
-/// The size of a snapshot that fits into what the engine keeps beyond its spare space.
-const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
+/// The grace is a memtable divided by this number. That is more than the portion of deletes which a
+/// leader admits, and less than the engine's slack.
+const GRACE_MEMTABLE_DIVISOR: u64 = 7;
+/// The grace is at least a segment of the log divided by this number.
+const GRACE_SEGMENT_DIVISOR: u64 = 8;
 
 /// The result of a check of the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,16 +66,10 @@ pub struct DiskState {
     pub reserve_bytes: u64,
     /// The size of the reserve's file, which the file system counts as used.
     pub held_bytes: u64,
-    /// The free space that will remain after all memtables are flushed.
+    /// The free space that will remain after all memtables are flushed, and the log has its next segment.
     pub spare_bytes: u64,
-}
-
-impl DiskState {
-    /// Returns whether a full disk takes a snapshot that has `bytes` so far, and that replaces a replica.
-    /// It may be the only way in which deletes reach a replica that has fallen behind.
-    pub fn takes_replacement(self, bytes: u64) -> bool {
-        bytes <= SMALL_SNAPSHOT_BYTES || self.spare_bytes > 0
-    }
+    /// The entries of other leaders that are still accepted once no space is spare, in bytes.
+    pub grace_bytes: u64,
 }
 
 /// A measurement of disk usage, in bytes.
@@ -177,13 +174,18 @@ impl Reserve {
         let now = self.env.now();
         let since = self.without_room_since.unwrap_or(now);
         self.without_room_since = (usage.is_awaited || is_flush_stuck).then_some(since);
+
+        // A log without a file to reuse allocates a whole segment at once, however few entries cause that.
+        let segment_bytes = u64::from(self.log.segment_bytes);
         DiskState {
             is_low,
             lacks_room: self.without_room_since.is_some() && now >= since + LACKS_ROOM_AFTER,
             is_short: is_low || room < 2 * usage.reserve + self.log.usual_bytes(),
             reserve_bytes: usage.reserve,
             held_bytes: self.file_bytes,
-            spare_bytes: usage.spare,
+            spare_bytes: usage.spare.saturating_sub(segment_bytes),
+            grace_bytes: (lsm.options().memtable_bytes_max / GRACE_MEMTABLE_DIVISOR)
+                .max(segment_bytes / GRACE_SEGMENT_DIVISOR),
         }
     }
 

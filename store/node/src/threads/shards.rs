@@ -10,10 +10,10 @@ use std::vec::Drain;
 
 use parking_lot::RwLock;
 use tinykv_env::Env;
-use tinykv_raft::{EntryId, GroupId};
+use tinykv_raft::{Entry, EntryId, GroupId, MessageBody};
 use tinykv_replica::{
-    Event, PeerMessage, ReadMessage, Shard, StateMachine, StoreId, SupportChange, SupportRenewal,
-    WaiterId,
+    Event, PeerBody, PeerMessage, ReadMessage, Shard, StateMachine, StoreId, SupportChange,
+    SupportRenewal, WaiterId,
 };
 use tokio::sync::oneshot;
 
@@ -152,6 +152,17 @@ impl<S: StateMachine> Shards<S> {
     }
 }
 
+/// Returns the size of the entries that a message appends to the log.
+fn entry_bytes(message: &PeerMessage) -> usize {
+    if let PeerBody::Raft(raft) = &message.body
+        && let MessageBody::Append(append) = &raft.body
+    {
+        append.entries.iter().map(Entry::size).sum()
+    } else {
+        0
+    }
+}
+
 impl<S: StateMachine> Sink for Shards<S> {
     fn listen(&self, lane: u8, incoming: IncomingConnection) {
         let inbox = &self.inboxes[usize::from(lane) % self.inboxes.len()];
@@ -161,7 +172,10 @@ impl<S: StateMachine> Sink for Shards<S> {
     fn deliver(&self, messages: Drain<'_, PeerMessage>) {
         let keeps_up = self.throttle.accepts_entries();
         let _routing = self.routing.read();
-        let accepted = messages.filter(|it| keeps_up || !it.carries_entries());
+        let accepted = messages.filter(|it| match entry_bytes(it) {
+            0 => true,
+            bytes => keeps_up && self.throttle.admit_entries(bytes),
+        });
         let mut routed = accepted
             .map(|it| (self.shard_map.shard_of(it.group), it))
             .peekable();

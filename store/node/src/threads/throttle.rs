@@ -7,6 +7,7 @@ use std::time::Duration;
 use tinykv_lsm::{Pressure, PressureCause};
 use tinykv_replica::BusyReason;
 
+use crate::storage::intake::Intake;
 use crate::storage::reserve::{DiskState, WAITING_PORTIONS_MAX};
 
 /// The retry delay suggested to a rejected caller.
@@ -26,6 +27,7 @@ pub(crate) struct Throttle {
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
     disk: parking_lot::Mutex<DiskState>,
+    intake: parking_lot::Mutex<Intake>,
     is_out_of_space: AtomicBool,
     is_shortage_lasting: AtomicBool,
     no_space_errors: AtomicU64,
@@ -45,6 +47,7 @@ impl Throttle {
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
             disk: parking_lot::Mutex::default(),
+            intake: parking_lot::Mutex::default(),
             is_out_of_space: AtomicBool::new(false),
             maintenance_failures: parking_lot::Mutex::default(),
             is_shortage_lasting: AtomicBool::new(false),
@@ -65,6 +68,11 @@ impl Throttle {
     /// while portions wait, but still proposes range deletes.
     pub(crate) fn accepts_entries(&self) -> bool {
         self.keeps_up() && !self.has_waiting_portions.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the disk has room for `bytes` of entries from another leader, and counts them if so.
+    pub(crate) fn admit_entries(&self, bytes: usize) -> bool {
+        self.intake.lock().admit(bytes as u64)
     }
 
     /// Returns whether the log and the flushes keep up. The queue length alone is not enough, because a log
@@ -113,6 +121,8 @@ impl Throttle {
 
     pub(crate) fn set_disk(&self, disk: DiskState) {
         *self.disk.lock() = disk;
+        let queued_bytes = self.log_queue_bytes() as u64;
+        self.intake.lock().on_check(disk, queued_bytes);
         if self.disk_is_low.swap(disk.is_low, Ordering::Relaxed) != disk.is_low {
             if disk.is_low {
                 tracing::warn!("the disk is nearly full: writes are refused")

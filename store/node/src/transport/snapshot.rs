@@ -17,5 +17,5 @@ mod send;
 
 pub(crate) use files::SnapshotFiles;
 pub(crate) use rate_limiter::RateLimiter;
-pub(crate) use receive::SnapshotReceiver;
+pub(crate) use receive::{Received, SnapshotReceiver};
 pub(crate) use send::SnapshotSender;
