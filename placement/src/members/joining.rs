@@ -38,6 +38,7 @@ pub fn accept(
         Failure::storage(format!(
             "cannot persist the group that this member joins: {error}"
         ))
+        .unless_shortage(&error)
     })?;
     Ok(cluster_of(joined))
 }

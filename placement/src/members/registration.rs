@@ -338,5 +338,5 @@ impl Registration {
 }
 
 fn write_error(error: &std::io::Error) -> Failure {
-    Failure::storage(format!("cannot persist the known members: {error}"))
+    Failure::storage(format!("cannot persist the known members: {error}")).unless_shortage(error)
 }

@@ -21,6 +21,7 @@ use tinykv_replica::{InstallRecord, RecoveredReplica, RecoveredTombstone, StateM
 use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalError, WalReader};
 
 use crate::transport::snapshot::SnapshotFiles;
+use fatal_errors::is_resource_shortage;
 use install::Ingestion;
 
 /// Maximum number of entries per group that are loaded into memory at startup.
@@ -51,7 +52,7 @@ impl Storage {
     /// # Errors
     /// [`Failure::Storage`] if they are lost, outdated, damaged, in a newer format or in use,
     /// [`Failure::FailedSync`] if they cannot be made durable, [`Failure::Configuration`] if
-    /// options contradict each other.
+    /// options contradict each other, [`Failure::Shortage`] if the disk has no room to open them.
     pub fn open(dir: &DataDir, options: EngineOptions) -> Result<Storage, Failure> {
         dir.check_engine()?;
         let opened = Engine::open(Arc::clone(dir.env()), &dir.engine_dir(), options);
@@ -67,7 +68,7 @@ impl Storage {
             Err(error) if is_shortage(&error) && !recovery.groups.is_empty() => {
                 tracing::warn!("cannot record this start in the engine: {error}");
             }
-            Err(error) => return Err(Failure::storage(format!("data directory {error}"))),
+            Err(error) => return Err(Failure::data_directory(error)),
         }
         let Recovery {
             writer: mut wal,
@@ -105,7 +106,7 @@ impl Storage {
             for found in groups.values_mut() {
                 found.log.damaged = true;
             }
-            dir.remove_marker().map_err(Failure::storage)?;
+            dir.remove_marker().map_err(Failure::data_directory)?;
         }
         Ok(Storage {
             engine,
@@ -147,7 +148,7 @@ impl Storage {
             self.lsm().options().clone(),
             &keep,
         )
-        .map_err(Failure::storage)?;
+        .map_err(Failure::data_directory)?;
         for (group, record) in &installing {
             self.redo_install::<S>(*group, record, &files)?;
         }
@@ -214,7 +215,9 @@ impl Storage {
             .and_then(|_| self.wal.sync())
             .map_err(|error| to_process_failure(&EngineError::from(error)))?;
         log.installed = Some((snapshot, payload));
-        files.discard(record.handle).map_err(Failure::storage)?;
+        files
+            .discard(record.handle)
+            .map_err(Failure::data_directory)?;
         tracing::info!(%group, %snapshot, "finished the installation of a snapshot");
         Ok(())
     }
@@ -258,6 +261,7 @@ pub(crate) fn to_process_failure(error: &EngineError) -> Failure {
     match error.kind() {
         ErrorKind::Refused => Failure::configuration(error),
         ErrorKind::Failed => Failure::FailedSync(error.to_string()),
+        ErrorKind::Retry if is_resource_shortage(error) => Failure::Shortage(error.to_string()),
         ErrorKind::Retry | ErrorKind::Unusable | ErrorKind::Closed => Failure::storage(error),
     }
 }

@@ -1,8 +1,9 @@
 //! Fatal failures. Each is reported as one sentence on standard error and a documented exit code.
 
-use std::fmt;
+use std::{fmt, io};
 
 use thiserror::Error;
+use tinykv_env::is_shortage;
 
 /// The reason a process stops. The message is one sentence that names the cause.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -16,6 +17,9 @@ pub enum Failure {
     /// The operating system could not make written data durable (D4). Exit code 74.
     #[error("{0}")]
     FailedSync(String),
+    /// The start lacks disk space, inodes, descriptors or memory. A later one may succeed. Exit code 75.
+    #[error("{0}; start the process again once the system has room for it")]
+    Shortage(String),
     /// A bug in the program, detected as a panic or failed assertion. Exit code 70.
     #[error("{0}")]
     Bug(String),
@@ -38,9 +42,24 @@ impl Failure {
         Failure::Storage(sentence.to_string())
     }
 
+    /// Converts the error of a file in the data directory.
+    pub fn data_directory(error: io::Error) -> Failure {
+        Failure::storage(format!("data directory {error}")).unless_shortage(&error)
+    }
+
     /// Creates a [`Failure::Other`] with the given message.
     pub fn other(sentence: impl fmt::Display) -> Failure {
         Failure::Other(sentence.to_string())
+    }
+
+    /// Returns this failure, or a [`Failure::Shortage`] with its message if `cause` is a lack of resources.
+    #[must_use]
+    pub fn unless_shortage(self, cause: &io::Error) -> Failure {
+        if is_shortage(cause) {
+            Failure::Shortage(self.to_string())
+        } else {
+            self
+        }
     }
 
     /// Returns the process's exit code, as documented for operators and service managers.
@@ -50,6 +69,7 @@ impl Failure {
             Failure::Storage(_) => 3,
             Failure::Bug(_) => Failure::PANIC_EXIT_CODE,
             Failure::FailedSync(_) => 74,
+            Failure::Shortage(_) => 75,
             Failure::Other(_) => 1,
         }
     }

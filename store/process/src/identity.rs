@@ -120,9 +120,9 @@ impl DataDir {
     /// # Errors
     /// [`Failure::Configuration`] when its file system has no locks or no hard links;
     /// [`Failure::Storage`] when the directory is in use, belongs to something else, was written
-    /// by a newer version or cannot be read or written.
+    /// by a newer version or cannot be read or written; [`Failure::Shortage`] when its disk is full.
     pub fn open(env: Arc<dyn Env>, path: &Path, role: Role) -> Result<DataDir, Failure> {
-        let fail = |error: io::Error| unusable_directory(path, &error);
+        let fail = |error: io::Error| unusable_directory(path, &error).unless_shortage(&error);
         let existed = env.exists(path).map_err(fail)?;
         create_durably(env.as_ref(), path).map_err(fail)?;
         let lock = env.lock_dir(path).map_err(|error| match error.kind() {
@@ -208,7 +208,7 @@ impl DataDir {
         let exists = |name| {
             self.env
                 .exists(&self.path.join(name))
-                .map_err(Failure::storage)
+                .map_err(Failure::data_directory)
         };
         // Every release creates the directory of snapshots after the log.
         let checked = if exists(SNAPSHOTS)? && !exists("engine/wal/FORMAT")? {
@@ -286,9 +286,9 @@ impl DataDir {
     }
 
     fn record_start(&mut self, identity: Identity) -> Result<(), Failure> {
-        self.record
-            .record_start(identity)
-            .map_err(|error| Failure::storage(format!("cannot write the identity: {error}")))?;
+        self.record.record_start(identity).map_err(|error| {
+            Failure::storage(format!("cannot write the identity: {error}")).unless_shortage(&error)
+        })?;
         self.identity = Some(identity);
         Ok(())
     }
@@ -435,9 +435,7 @@ fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
         "MEMBERS",
         "MEMBERS.new",
     ];
-    let entries = env
-        .list_dir(path)
-        .map_err(|error| Failure::storage(format!("data directory {error}")))?;
+    let entries = env.list_dir(path).map_err(Failure::data_directory)?;
     match entries
         .iter()
         .find(|entry| !ours.contains(&entry.name.as_str()))

@@ -58,6 +58,7 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
         Some(path) => Target::open(path.to_owned()).map_err(|error| {
             let path = path.display();
             Failure::configuration(format!("cannot write to --log-file {path}: {error}"))
+                .unless_shortage(&error)
         })?,
     };
     let lines = LogQueue::start(target)

@@ -163,3 +163,36 @@ fn a_corrupt_snapshot_damages_only_its_replica() {
         assert!(found.groups[0].log.installing.is_some());
     }
 }
+
+#[test]
+fn a_start_on_a_full_disk_asks_for_another_attempt() {
+    let env = tinykv_env::SimEnv::new(1);
+    let start = || {
+        let mut dir = DataDir::open(env.shared(), Path::new("data"), Role::Store)?;
+        if dir.identity().is_none() {
+            dir.establish(7, 1)?;
+        }
+        let mut options = options();
+        options.wal.segment_bytes = 16 << 10;
+        let mut storage = Storage::open(&dir, options)?;
+        storage.recover::<MapMachine>(&dir).map(drop)
+    };
+    let leave_free = |bytes| {
+        env.set_capacity(Some(u64::MAX));
+        let available = env.shared().available_space(Path::new(""));
+        env.set_capacity(Some(u64::MAX - available.expect("it is known") + bytes));
+    };
+
+    // The space runs out at each write in turn, and each attempt finds what the earlier ones have left.
+    for start_number in 1..=2 {
+        let mut free = 0;
+        leave_free(free);
+        while let Err(failure) = start() {
+            assert_eq!(failure.exit_code(), 75, "start {start_number}: {failure}");
+            assert!(free < 1 << 20, "start {start_number}: {failure}");
+            free += 1 << 10;
+            leave_free(free);
+        }
+        assert!(free > 0, "start {start_number} needs no space");
+    }
+}

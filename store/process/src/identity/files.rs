@@ -39,7 +39,7 @@ pub enum FileError {
 impl From<FileError> for Failure {
     fn from(error: FileError) -> Failure {
         match error {
-            FileError::Io(_) => Failure::storage(error),
+            FileError::Io(error) => Failure::data_directory(error),
             FileError::Damaged(_) => lost_part(&error),
         }
     }

@@ -1,6 +1,5 @@
 //! Joins a store to its cluster, bootstrapping the cluster if necessary.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -148,12 +147,12 @@ impl Bootstrapper<'_> {
                 self.execute(births).await?;
                 return Some(
                     cloning::remove_inherited_file(self.env, self.data_dir)
-                        .map_err(storage_failure),
+                        .map_err(Failure::data_directory),
                 );
             }
         }
         match Plan::load(self.env, self.data_dir) {
-            Err(error) => Some(Err(storage_failure(error))),
+            Err(error) => Some(Err(Failure::data_directory(error))),
             Ok(Some(plan)) => self.offer(&plan).await,
             Ok(None) if !self.node.directory().all().is_empty() => Some(Ok(())),
             Ok(None) => match self
@@ -176,7 +175,7 @@ impl Bootstrapper<'_> {
             Err(failure) => return Some(Err(failure)),
         };
         if let Err(error) = plan.save(self.env, self.data_dir) {
-            return Some(Err(storage_failure(error)));
+            return Some(Err(Failure::data_directory(error)));
         }
         self.offer(&plan).await
     }
@@ -198,7 +197,7 @@ impl Bootstrapper<'_> {
             Ok(false) => tracing::info!("another store founded the cluster"),
         }
         let removed = Plan::remove(self.env, self.data_dir);
-        Some(removed.map_err(storage_failure))
+        Some(removed.map_err(Failure::data_directory))
     }
 
     /// Offers the regions to placement, and returns whether they are the cluster's first regions.
@@ -257,8 +256,4 @@ impl Bootstrapper<'_> {
         let answer = self.placement.retry(self.stop, call).await?;
         Some(answer.map_err(call_failure))
     }
-}
-
-fn storage_failure(error: io::Error) -> Failure {
-    Failure::storage(format!("data directory: {error}"))
 }

@@ -36,8 +36,10 @@ impl AuditFile {
     /// Creates the file if necessary, and starts the thread. `lost` counts the unwritten lines.
     pub(super) fn open(path: PathBuf, lost: Counter) -> Result<AuditFile, Failure> {
         let shown = path.display().to_string();
-        let failed =
-            |error| Failure::configuration(format!("cannot write the audit log {shown}: {error}"));
+        let failed = |error| {
+            Failure::configuration(format!("cannot write the audit log {shown}: {error}"))
+                .unless_shortage(&error)
+        };
         open(&path).map_err(failed)?;
         let shared = Arc::<Shared>::default();
         let file = AuditFile(Arc::clone(&shared));
