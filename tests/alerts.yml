@@ -89,6 +89,32 @@ tests:
         eval_time: 2h
         exp_samples: [{ labels: '{alertname="TinykvMaintenanceLacksRoom"}', value: 1 }]
       - { expr: ALERTS, eval_time: 3h, exp_samples: [] }
+  # A process runs out of every resource for two hours.
+  - interval: 1h
+    input_series:
+      - { series: tinykv_placement_leads, values: 1x4 }
+      - { series: 'tinykv_resource_is_exhausted{resource="inodes"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="writability"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="memory"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="open_files"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="peer_connections"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="threads"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="client_connections"}', values: 0 1 1 0 0 }
+      - { series: 'tinykv_resource_is_exhausted{resource="redis_connections"}', values: 0 1 1 0 0 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 0h, exp_samples: [] }
+      - expr: sum by (alertname, resource) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - { labels: '{alertname="TinykvInodesExhausted", resource="inodes"}', value: 1 }
+          - { labels: '{alertname="TinykvDiskReadOnly", resource="writability"}', value: 1 }
+          - { labels: '{alertname="TinykvMemoryExhausted", resource="memory"}', value: 1 }
+          - { labels: '{alertname="TinykvOpenFilesExhausted", resource="open_files"}', value: 1 }
+          - { labels: '{alertname="TinykvOpenFilesExhausted", resource="peer_connections"}', value: 1 }
+          - { labels: '{alertname="TinykvThreadsExhausted", resource="threads"}', value: 1 }
+          - { labels: '{alertname="TinykvConnectionsExhausted", resource="client_connections"}', value: 1 }
+          - { labels: '{alertname="TinykvConnectionsExhausted", resource="redis_connections"}', value: 1 }
+      - { expr: ALERTS, eval_time: 3h, exp_samples: [] }
   # A move, then one store down, then two.
   - interval: 1h
     input_series:

@@ -89,6 +89,52 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no room to flush or compact: deleting single keys may free nothing"
           runbook: docs/troubleshooting.md#a-disk-is-full
+      - alert: TinykvInodesExhausted
+        expr: tinykv_resource_is_exhausted{resource="inodes"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "the disk of {{ $labels.instance }} has no inodes left: remove other files from it"
+          runbook: docs/troubleshooting.md#a-disk-is-full
+      - alert: TinykvDiskReadOnly
+        expr: tinykv_resource_is_exhausted{resource="writability"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is read-only: see the kernel's log"
+          runbook: docs/troubleshooting.md#a-disk-is-full
+      - alert: TinykvMemoryExhausted
+        expr: tinykv_resource_is_exhausted{resource="memory"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} stays at its memory budget: reduce its load, or raise --memory"
+          runbook: docs/troubleshooting.md#a-process-runs-out-of-a-resource
+      - alert: TinykvOpenFilesExhausted
+        expr: tinykv_resource_is_exhausted{resource="open_files"} == 1 or tinykv_resource_is_exhausted{resource="peer_connections"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has run out of {{ $labels.resource }}: raise its limit of open files"
+          runbook: docs/troubleshooting.md#a-process-runs-out-of-a-resource
+      - alert: TinykvThreadsExhausted
+        expr: tinykv_resource_is_exhausted{resource="threads"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot start threads: raise TasksMax= or the pids limit"
+          runbook: docs/troubleshooting.md#a-process-runs-out-of-a-resource
+      - alert: TinykvConnectionsExhausted
+        expr: tinykv_resource_is_exhausted{resource="client_connections"} == 1 or tinykv_resource_is_exhausted{resource="redis_connections"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has run out of {{ $labels.resource }}: close idle clients, or see tinykv-ctl status"
+          runbook: docs/troubleshooting.md#a-process-runs-out-of-a-resource
       - alert: TinykvDiskStalled
         expr: tinykv_disk_is_stalled == 1
         for: 1m

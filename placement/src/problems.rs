@@ -2,6 +2,7 @@
 
 mod kind;
 mod redundancy;
+mod shortages;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use crate::view::StoreState;
 
 pub use kind::ProblemKind;
 pub use redundancy::redundancy_problems;
+pub use shortages::{explains_disk_errors, remedy, shortage_problems};
 pub use verdict::Verdict;
 
 /// The state and the remedy of a store whose engine cannot free space by itself.
@@ -145,7 +147,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             continue;
         }
         let probe = probes.get(&id_of(status));
-        let mut own = store_problems(status, is_running(status, overview, probe));
+        let mut own = store_problems(status, overview, probe);
         if own.is_empty() {
             own.extend(readiness_problem(status, probe));
         }
@@ -153,7 +155,8 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         problems.extend(starvation_problem(status));
         problems.extend(drain_problem(status));
     }
-    // A dead store is the cause of the others' problems, so it comes first.
+    // Dead stores and exhausted resources cause other problems, so they come first.
+    problems.splice(..0, shortage_problems(overview));
     problems.sort_by_key(|it| it.kind != ProblemKind::Silent);
     let is_unheard = problems.iter().any(|it| it.kind == ProblemKind::Unheard);
     problems.extend(unserved_problems(overview, probes, is_unheard));
@@ -439,7 +442,11 @@ fn readiness_problem(status: &StoreStatus, probe: Option<&Probe>) -> Option<Prob
     ))
 }
 
-fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
+fn store_problems(
+    status: &StoreStatus,
+    overview: &OverviewResponse,
+    probe: Option<&Probe>,
+) -> Vec<Problem> {
     let store = status.store.clone().unwrap_or_default();
     let (id, address, mut problems) = (store.id, store.address, Vec::new());
     if is_silent(status) {
@@ -448,9 +455,14 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             .map_or("no heartbeat yet".to_owned(), |ms| {
                 format!("silent for {} s", ms / 1000)
             });
-        if is_running {
+        if is_running(status, overview, probe) {
+            let advice = if shortages::may_block_leader(overview) {
+                "first end the shortage of placement's leader"
+            } else {
+                "check its --placement and the network"
+            };
             let text = format!(
-                "store {id} ({address}) runs, but does not reach placement: {silence}; check its --placement and the network"
+                "store {id} ({address}) runs, but does not reach placement: {silence}; {advice}"
             );
             return vec![Problem::about(ProblemKind::Unheard, id, text, "doctor")];
         }
@@ -465,6 +477,31 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
         // The store's last report is stale, so skip the other checks.
         return vec![Problem::about(ProblemKind::Silent, id, text, &arguments)];
     }
+    let is_explained = explains_disk_errors(overview, &address);
+    if !is_explained {
+        problems.extend(disk_problems(status, &address));
+    }
+    problems.extend(damage_problem(status, &address));
+    // A full, stalled or damaged disk already explains a failing task.
+    if problems.is_empty() && !is_explained && !status.task_failure.is_empty() {
+        let text = format!("store {id} ({address}) {}", status.task_failure);
+        problems.push(Problem::about(ProblemKind::Task, id, text, "doctor"));
+    }
+    if !status.unreachable_from.is_empty() {
+        let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();
+        let text = format!(
+            "store {id} cannot be reached at {address} from store {}: {}; check its --advertise-addr and the network",
+            from.join(", "),
+            status.unreachable_reason
+        );
+        problems.push(Problem::about(ProblemKind::Unreachable, id, text, "doctor"));
+    }
+    problems
+}
+
+/// Returns the problems of a running store whose disk is full, stalls or fails.
+fn disk_problems(status: &StoreStatus, address: &str) -> Vec<Problem> {
+    let (id, mut problems) = (id_of(status), Vec::new());
     if status.space.is_some_and(|it| it.lacks_room) {
         let text = format!("store {id} ({address}) {LACKS_ROOM}");
         problems.push(Problem::about(ProblemKind::Full, id, text, "store list"));
@@ -493,21 +530,6 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             status.maintenance_failure
         );
         problems.push(Problem::about(ProblemKind::Maintenance, id, text, "doctor"));
-    }
-    problems.extend(damage_problem(status, &address));
-    // A full, stalled or damaged disk already explains a failing task.
-    if problems.is_empty() && !status.task_failure.is_empty() {
-        let text = format!("store {id} ({address}) {}", status.task_failure);
-        problems.push(Problem::about(ProblemKind::Task, id, text, "doctor"));
-    }
-    if !status.unreachable_from.is_empty() {
-        let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();
-        let text = format!(
-            "store {id} cannot be reached at {address} from store {}: {}; check its --advertise-addr and the network",
-            from.join(", "),
-            status.unreachable_reason
-        );
-        problems.push(Problem::about(ProblemKind::Unreachable, id, text, "doctor"));
     }
     problems
 }

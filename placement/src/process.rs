@@ -132,6 +132,9 @@ impl Member {
             runtime: Handle::current(),
             fatal: fatal.clone(),
         })?;
+        node.handle()
+            .resources()
+            .watch_process(&server, memory.budget);
         let cloned = state.clone();
         let parent = Parent {
             backup_key_file: None,

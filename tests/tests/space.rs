@@ -3,6 +3,7 @@
 mod garbage;
 mod large_values;
 mod placement;
+mod resources;
 mod transfers;
 mod way_out;
 

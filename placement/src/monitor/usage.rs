@@ -1,18 +1,16 @@
-//! The processor time and memory of each process. They are sampled only while a dashboard is open.
+//! The processor time and memory of each process, and the resources that it has run out of.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tinykv_proto::explain::Vitals;
-
-/// Time after a dashboard's last request for which sampling continues.
-const WANTED_FOR_MS: u64 = 60_000;
+use tinykv_proto::placement::Shortage;
 
 /// The last samples, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Usages {
     by_address: BTreeMap<String, Usage>,
-    wanted_until_ms: u64,
+    shortages: Vec<Shortage>,
 }
 
 #[derive(Debug, Serialize)]
@@ -27,18 +25,26 @@ pub(crate) struct Usage {
 }
 
 impl Usages {
-    /// Returns the last samples, and keeps sampling on.
-    pub(crate) fn request(&mut self, now_ms: u64) -> &BTreeMap<String, Usage> {
-        self.wanted_until_ms = now_ms + WANTED_FOR_MS;
+    /// Returns the last samples.
+    pub(crate) fn by_address(&self) -> &BTreeMap<String, Usage> {
         &self.by_address
     }
 
-    pub(crate) fn are_wanted(&self, now_ms: u64) -> bool {
-        now_ms < self.wanted_until_ms
+    /// Returns the exhausted resources in the last samples.
+    pub(crate) fn shortages(&self) -> &[Shortage] {
+        &self.shortages
     }
 
     /// Replaces all samples.
     pub(crate) fn record(&mut self, answers: Vec<(String, Vitals)>) {
+        let shortages = answers.iter().flat_map(|(address, vitals)| {
+            let exhausted = vitals.resources.iter().filter(|it| it.is_exhausted);
+            exhausted.map(|resource| Shortage {
+                address: address.clone(),
+                resource: Some(resource.clone()),
+            })
+        });
+        self.shortages = shortages.collect();
         let usages = answers.into_iter().filter_map(|(address, vitals)| {
             let (at_ms, cpu_us) = (vitals.wall_clock_ms, vitals.cpu_us?);
             let before = self

@@ -21,8 +21,10 @@ pub enum ProblemKind {
     Unready,
     /// Other stores cannot reach a store.
     Unreachable,
-    /// A store's disk is full.
+    /// The disk of a store or member is full, lacks inodes, or is read-only.
     Full,
+    /// A store or member has run out of memory, descriptors, threads or connections.
+    Exhausted,
     /// A store's drain cannot finish.
     Drain,
     /// A store's disk has stalled.
@@ -73,6 +75,7 @@ impl ProblemKind {
             Self::Copies | Self::Host => "one-host-must-not-fail",
             Self::Unheard | Self::Unreachable => "a-peer-is-unreachable",
             Self::Full => "a-disk-is-full",
+            Self::Exhausted => "a-process-runs-out-of-a-resource",
             Self::Stalled => "a-disk-hangs-or-crawls",
             Self::Starved => "a-store-lacks-processor-time",
             Self::Maintenance | Self::Task => "space-is-not-freed",

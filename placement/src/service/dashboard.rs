@@ -110,7 +110,7 @@ impl Service {
             json!({"name": it.name, "address": it.url, "state": state})
         }));
         let mut monitor = self.shared.monitor.lock();
-        let usages = json!(monitor.usages.request(now_ms));
+        let usages = json!(monitor.usages.by_address());
         let archive = ArchiveSummary::of(&overview);
         let (since, backups) = (
             monitor.track_problems(&problems, now_ms).clone(),
@@ -172,17 +172,10 @@ impl Service {
             .filter(|it| StoreState::from_name(&it.state).is_running());
         let stores: Vec<_> = heard.filter_map(|it| it.store).collect();
         let cluster = self.cluster_id().ok()?;
-        let wants_usage = self
-            .shared
-            .monitor
-            .lock()
-            .usages
-            .are_wanted(self.group().time_ms());
         let members = overview
             .members
             .iter()
-            .filter_map(|it| it.client_urls.first())
-            .filter(|_| wants_usage);
+            .filter_map(|it| it.client_urls.first());
         let members = members.map(|url| (url, Recipient::Placement { cluster }));
         let all = stores
             .iter()
@@ -208,17 +201,14 @@ impl Service {
                 .await?;
             Some((StoreId(store.id), answer.ok()?.into_inner()))
         });
-        let usages = channels
-            .iter()
-            .filter(|_| wants_usage)
-            .map(|(address, channel)| async move {
-                let mut client = ProcessClient::new(channel.clone());
-                let answer = self
-                    .group()
-                    .with_timeout(RESPONSE_TIMEOUT, client.examine(ExamineRequest::default()))
-                    .await?;
-                Some((address.clone(), answer.ok()?.into_inner()))
-            });
+        let usages = channels.iter().map(|(address, channel)| async move {
+            let mut client = ProcessClient::new(channel.clone());
+            let answer = self
+                .group()
+                .with_timeout(RESPONSE_TIMEOUT, client.examine(ExamineRequest::default()))
+                .await?;
+            Some((address.clone(), answer.ok()?.into_inner()))
+        });
         let (answers, usages) = tokio::join!(join_all(samples), join_all(usages));
         self.shared
             .monitor

@@ -40,6 +40,7 @@ impl placement::placement_server::Placement for Service {
         let cluster_version_possible = self.newest_common_version(&leadership).await;
         let (members, now) = (self.members(), group.now());
         let now_ms = group.time_ms();
+        let shortages = self.shared.monitor.lock().usages.shortages().to_vec();
         // Lock order: the state, then the coordinator.
         let state = group.state().read();
         let coordinator = leadership.coordinator();
@@ -108,7 +109,7 @@ impl placement::placement_server::Placement for Service {
                 .is_active
                 .then(|| crate::archive::record_without_secrets(&state)),
             time_ms: now_ms,
-            shortages: Vec::new(),
+            shortages,
             backups: Some(super::backups::status(&state, now_ms)),
         }))
     }

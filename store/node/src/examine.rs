@@ -1,10 +1,10 @@
 //! The `tinykv.explain.Process` service, which reports a process's state to operators.
 
 use clap::ValueEnum;
-use tinykv_process::descriptors;
 use tinykv_process::logging::{self, LogLevel};
 use tinykv_process::memory::resident_bytes;
 use tinykv_process::program;
+use tinykv_process::resources;
 use tinykv_process::security::Session;
 use tinykv_proto::explain::process_server::Process;
 use tinykv_proto::explain::{Event, ExamineRequest, TimelineRequest, TimelineResponse, Vitals};
@@ -28,9 +28,8 @@ impl<S: StateMachine> Process for NodeHandle<S> {
         if let Some(session) = wanted.and(request.extensions().get::<Session>()) {
             session.record_change(&format!("set the log level to {name}"), None);
         }
-        let open_files_max = descriptors::limit()?.rlim_cur;
-        let open_files =
-            tokio::task::spawn_blocking(|| std::fs::read_dir("/proc/self/fd").map(Iterator::count));
+        let open_files = tokio::task::spawn_blocking(resources::open_files).await;
+        let open_files = open_files.ok().flatten().unwrap_or_default();
         let session = request.extensions().get::<Session>();
         let open_data_dir = session.and_then(|it| it.guard().open_data_dir());
         Ok(Response::new(Vitals {
@@ -40,14 +39,9 @@ impl<S: StateMachine> Process for NodeHandle<S> {
                 .map(|it| format!("{it:?}").to_lowercase())
                 .unwrap_or_default(),
             sync_p99_us: self.latencies().sync_p99().as_micros() as u64,
-            // Counting needs a descriptor itself, so a failure is reported as the limit.
-            open_files: open_files
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .map_or(open_files_max, |count| count as u64),
-            open_files_max,
-            resources: Vec::new(),
+            open_files: open_files.used,
+            open_files_max: open_files.limit,
+            resources: self.resources().report(),
             cpu_us: Some((cpu_seconds() * 1e6) as u64),
             resident_bytes: resident_bytes().unwrap_or_default(),
             wall_clock_ms: self.inner.env.wall_clock().as_millis() as u64,

@@ -24,6 +24,7 @@ use crate::pool::Pool;
 use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
+use crate::resources::Resources;
 use crate::storage::reserve::DiskState;
 use crate::threads::inbox::InboxError;
 use crate::threads::shards::Shards;
@@ -87,6 +88,7 @@ pub(crate) struct Inner<S: StateMachine> {
     pub(crate) transport: Transport,
     pub(crate) record_bytes_max: usize,
     pub(crate) readiness: Mutex<Readiness>,
+    pub(crate) resources: Resources,
     pub(crate) last_waiter: AtomicU64,
     pub(crate) metrics: NodeMetrics,
     pub(crate) hibernating: Arc<watch::Sender<usize>>,
@@ -145,6 +147,11 @@ impl<S: StateMachine> NodeHandle<S> {
     /// (D8).
     pub fn disk_is_low(&self) -> bool {
         self.inner.throttle.disk_is_low()
+    }
+
+    /// Returns the resources that the process can run out of.
+    pub fn resources(&self) -> &Resources {
+        &self.inner.resources
     }
 
     /// Returns the result of the latest check of the disk.

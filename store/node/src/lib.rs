@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod node;
 pub mod pool;
 pub mod readiness;
+pub mod resources;
 pub mod scrape;
 pub mod transport;
 

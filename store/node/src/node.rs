@@ -1,6 +1,7 @@
 //! A node: the threads of one process, from recovery to shutdown.
 
 mod readiness_task;
+mod resources_task;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use tinykv_process::identity::{DataDir, Identity};
 use tinykv_process::spawn::{FatalHandler, Tasks, Threads};
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    CatchUpCounts, Event, KeyRange, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
-    divide_recovered,
+    CatchUpCounts, Event, KeyRange, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine,
+    StoreId, divide_recovered,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -29,6 +30,7 @@ use crate::pool::{Pool, PoolWatchdog};
 use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
+use crate::resources::Resources;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::storage::intake::SnapshotRoom;
 use crate::storage::spare_segment::SpareSegment;
@@ -157,6 +159,8 @@ impl<S: StateMachine> Node<S> {
         common
             .transport
             .spawn("readiness", readiness_task::run(handle.clone()));
+        let sampling = resources_task::run(handle.clone(), parts.dir.path().to_owned());
+        common.transport.spawn("resources", sampling);
         Ok(Node {
             service: PeerService::new(&common.transport, receiver),
             handle,
@@ -461,6 +465,7 @@ impl<S: StateMachine> SharedState<S> {
                 transport: self.transport.clone(),
                 record_bytes_max: storage.wal.record_bytes_max(),
                 readiness: Mutex::new(Readiness::Starting(CatchUpCounts::default())),
+                resources: Resources::default(),
                 last_waiter: AtomicU64::new(0),
                 metrics: self.metrics.clone(),
                 hibernating: Arc::clone(&self.hibernating),

@@ -15,6 +15,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tinykv_process::logging;
+use tinykv_proto::explain::ResourceUse;
 use tinykv_replica::{StateMachine, StoreId};
 
 use crate::handle::{NodeHandle, NodeStats};
@@ -167,9 +168,28 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             "peer",
             outages,
         )?;
+        encode_resources(&mut encoder, &self.node.resources().report())?;
         encode_counters(&mut encoder, &figures)?;
         engine::encode(&mut encoder, &self.node.inner.engine)
     }
+}
+
+fn encode_resources(
+    encoder: &mut DescriptorEncoder<'_>,
+    report: &[ResourceUse],
+) -> Result<(), fmt::Error> {
+    let mut encode = |name, help, value: fn(&ResourceUse) -> u64| {
+        let values = report.iter().map(|it| (it.name.clone(), value(it) as f64));
+        encode_labelled_gauge(encoder, (name, help), "resource", values)
+    };
+    let help = "Use of a resource: bytes of the disk and of memory, or else a count";
+    encode("tinykv_resource_used", help, |it| it.used)?;
+    let help = "Use of a resource at which the process refuses or delays work";
+    encode("tinykv_resource_limit", help, |it| it.limit)?;
+    let help = "1 if a resource has been at its limit for longer than a peak lasts";
+    encode("tinykv_resource_is_exhausted", help, |it| {
+        it.is_exhausted.into()
+    })
 }
 
 fn encode_counters(

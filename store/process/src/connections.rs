@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::accept::Acceptor;
 use crate::descriptors::Shares;
+use crate::resources::Usage;
 use crate::security::Guard;
 
 pub(crate) use browsers::AllowedHosts;
@@ -58,6 +59,18 @@ impl Connections {
             refused: Counter::default(),
             shortage_warning: Arc::new(Once::new()),
         }
+    }
+
+    /// Returns the use of the slots for the cluster's processes.
+    pub fn peers(&self) -> Usage {
+        let slots = self.slots.lock();
+        Usage::of_slots(slots.peers, slots.peers_max)
+    }
+
+    /// Returns the use of the slots for clients.
+    pub fn clients(&self) -> Usage {
+        let slots = self.slots.lock();
+        Usage::of_slots(slots.clients, slots.clients_max)
     }
 
     /// Registers the connection metrics.

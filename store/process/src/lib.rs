@@ -27,6 +27,7 @@ pub mod probes;
 pub mod process;
 pub mod program;
 pub mod reachable;
+pub mod resources;
 pub mod security;
 pub mod server;
 pub mod settings;

@@ -15,7 +15,7 @@ use std::fmt;
 use crate::failure::Failure;
 
 pub use guard::{COMMAND_BYTES_WHILE_LOW, MemoryMonitor, resident_bytes};
-pub use limit::system_budget;
+pub use limit::{container_budget, system_budget};
 pub use pool::{MemoryPool, Reservation};
 
 /// The message size limit that services should configure: the largest value plus overhead.

@@ -209,6 +209,11 @@ impl Server {
         }
     }
 
+    /// Returns the port's connections.
+    pub fn connections(&self) -> Connections {
+        self.connections.clone()
+    }
+
     /// Registers the connection and security metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.connections.register(registry);

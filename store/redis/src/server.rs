@@ -13,6 +13,7 @@ use tinykv_process::accept::{Acceptor, listen};
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
+use tinykv_process::resources::Usage;
 use tinykv_process::security::Guard;
 use tinykv_process::spawn::Tasks;
 use tokio::net::TcpStream;
@@ -92,6 +93,7 @@ pub struct RespServer {
     memory: MemoryBudget,
     /// Limits the number of open connections.
     connections: Arc<Semaphore>,
+    connections_max: usize,
     accept_failures: Counter,
 }
 
@@ -103,8 +105,15 @@ impl RespServer {
             memory: MemoryBudget::new(parts.bytes_max),
             executor: Executor::new(parts, listener.address.port()),
             connections: Arc::new(Semaphore::new(connections_max)),
+            connections_max,
             accept_failures: listener.acceptor.failures(),
         }
+    }
+
+    /// Returns a function that measures the use of the connections. It does not keep the server alive.
+    pub fn connection_gauge(&self) -> impl Fn() -> Option<Usage> + Send + Sync + use<> {
+        let (free, limit) = (Arc::clone(&self.connections), self.connections_max);
+        move || Some(Usage::of_slots(limit - free.available_permits(), limit))
     }
 
     /// Registers the server's metrics.

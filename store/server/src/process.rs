@@ -412,12 +412,15 @@ fn leader_calls(
     ))
 }
 
+/// Adds the process's resources to the node's report, and returns all metrics.
 fn process_metrics(
     node: &NodeHandle<StoreMachine>,
     grpc: &Server,
     memory: &MemoryMonitor,
     services: &Services,
 ) -> Registry {
+    node.resources()
+        .watch_process(grpc, memory.pressure_threshold());
     let mut registry = Registry::default();
     scrape::register(&mut registry, node);
     grpc.register(&mut registry);

@@ -53,8 +53,8 @@ pub(super) enum Kind {
 /// The number of occupied slots, by kind of connection.
 #[derive(Debug)]
 pub(super) struct Slots {
-    peers_max: usize,
-    clients_max: usize,
+    pub(super) peers_max: usize,
+    pub(super) clients_max: usize,
     pub(super) peers: usize,
     pub(super) clients: usize,
     /// The silent connections, oldest first. Cancelling a token closes its connection.

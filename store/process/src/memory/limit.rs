@@ -14,10 +14,19 @@ pub fn system_budget() -> u64 {
     budget_from(&|path| std::fs::read_to_string(path).ok())
 }
 
+/// Returns the largest budget that the process's container allows, in bytes, if it has a limit.
+pub fn container_budget() -> Option<u64> {
+    cgroup_limit(&|path| std::fs::read_to_string(path).ok()).map(budget_within)
+}
+
+fn budget_within(container_bytes: u64) -> u64 {
+    container_bytes / 8 * 7
+}
+
 fn budget_from(read: ReadFile<'_>) -> u64 {
     let machine = machine_memory(read).unwrap_or(FALLBACK_BYTES);
     match cgroup_limit(read) {
-        Some(limit) if limit < machine => limit / 8 * 7,
+        Some(limit) if limit < machine => budget_within(limit),
         _ => machine / 2,
     }
 }

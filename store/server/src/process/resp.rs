@@ -14,6 +14,7 @@ use tinykv_node::transport::Resolver;
 use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
+use tinykv_process::resources::Resource;
 use tinykv_process::security::Guard;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
@@ -62,6 +63,8 @@ impl RespHost<'_> {
         let bus = bus::start(&parts.hub, discovery, self.stores, registry, (tasks, stop));
         let server = Arc::new(RespServer::new(&listener, parts));
         server.register(registry);
+        let resources = self.node.resources();
+        resources.watch(Resource::RedisConnections, server.connection_gauge());
         tracing::info!(address = %listener.address(), "listening for RESP");
         let serve = Arc::clone(&server).serve(listener, tasks.clone(), stop.clone());
         tasks.spawn_long_running("resp", serve);

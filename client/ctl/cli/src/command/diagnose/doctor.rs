@@ -1,6 +1,7 @@
 //! `doctor`: checks the cluster for conditions that may cause problems later.
 
 mod network;
+mod resources;
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,9 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
 use tinykv_placement::network::host_named;
-use tinykv_placement::problems::{LACKS_ROOM, redundancy_problems};
+use tinykv_placement::problems::{
+    LACKS_ROOM, Problem, ProblemKind, explains_disk_errors, redundancy_problems, shortage_problems,
+};
 use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
 use tinykv_proto::placement::{OverviewRequest, OverviewResponse, StoreStatus};
@@ -23,7 +26,7 @@ use crate::status::Overview;
 const CLOCK_DIFFERENCE_MS_MAX: i64 = 500;
 const SYNC_US_MAX: u64 = 1 << 16;
 const DISK_FULL_IN_MS_MIN: u64 = 7 * 86_400_000;
-const OPEN_FILES_PERCENT_MAX: u64 = 80;
+const USED_PERCENT_MAX: u64 = 80;
 
 #[derive(Debug, Serialize)]
 struct Finding {
@@ -80,6 +83,9 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     let processes = Vec::from_iter(answers.into_iter().flatten());
     findings.extend(process_findings(&processes).into_iter().flatten());
     findings.extend(processes.iter().filter_map(permission_finding));
+    let shortages = shortage_problems(&answer);
+    findings.extend(resources::findings(&shortages, &processes));
+    findings.extend(disk_findings(&answer, &overview, &shortages));
     findings.extend(cluster_findings(&overview));
     findings.extend(room_findings(&answer.stores));
     findings.extend(host_findings(&answer, &overview));
@@ -151,7 +157,7 @@ fn process_findings(all: &[ProcessHealth]) -> Option<[Finding; 4]> {
         ),
         new_finding(
             "descriptors",
-            percent(&fullest) < OPEN_FILES_PERCENT_MAX,
+            percent(&fullest) < USED_PERCENT_MAX,
             format!("{open_files} of {open_files_max} on {}", fullest.name),
             "raise its limit of open files",
         ),
@@ -171,10 +177,18 @@ fn permission_finding(process: &ProcessHealth) -> Option<Finding> {
     (!dir.is_empty()).then(|| new_finding("permissions", false, text, &remedy))
 }
 
-fn cluster_findings(overview: &Overview) -> Vec<Finding> {
-    let filling = overview
-        .stores
-        .iter()
+fn disk_findings(
+    answer: &OverviewResponse,
+    overview: &Overview,
+    shortages: &[Problem],
+) -> Vec<Finding> {
+    let exhausted = shortages.iter().filter(|it| it.kind == ProblemKind::Full);
+    let exhausted = exhausted.map(|it| it.text.clone());
+    let stores = || {
+        let all = overview.stores.iter();
+        all.filter(|it| !explains_disk_errors(answer, &it.address))
+    };
+    let filling = stores()
         .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone)
         .filter_map(|store| {
             if store.lacks_room {
@@ -193,32 +207,33 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
                 store.id
             ))
         });
-    let stalled = overview.stores.iter().filter(|it| it.stalled_ms.is_some());
+    let stalled = stores().filter(|it| it.stalled_ms.is_some());
     let stalled = stalled.map(|it| {
         format!(
             "the disk of store {} hangs or crawls: check it, or replace the store",
             it.id
         )
     });
-    let failing = overview
-        .stores
-        .iter()
-        .filter(|it| !it.maintenance_failure.is_empty());
+    let failing = stores().filter(|it| !it.maintenance_failure.is_empty());
     let failing = failing.map(|it| {
         format!(
             "store {} cannot flush or compact ({}): check its disk and the permissions of its directory",
             it.id, it.maintenance_failure
         )
     });
-    let (mut findings, lacking) = (
-        warning_findings(
-            "disks",
-            filling.chain(stalled).chain(failing).collect(),
-            "none fills within a week at the recent rate",
-        ),
-        overview.regions_without_majority,
-    );
-    findings.extend(data_findings(overview));
+    warning_findings(
+        "disks",
+        exhausted
+            .chain(filling)
+            .chain(stalled)
+            .chain(failing)
+            .collect(),
+        "none fills within a week at the recent rate",
+    )
+}
+
+fn cluster_findings(overview: &Overview) -> Vec<Finding> {
+    let (mut findings, lacking) = (data_findings(overview), overview.regions_without_majority);
     let failed = overview.backups.error.iter();
     let failed = failed.map(|error| format!("the last one failed: {error}"));
     let failed = failed.chain(
