@@ -27,6 +27,7 @@ mod member_calls;
 mod members;
 mod operators;
 mod overview;
+mod page;
 mod pd;
 mod plans;
 mod rebuild;

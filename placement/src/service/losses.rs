@@ -9,6 +9,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 use tonic::Status;
 
+use super::page::Page;
 use super::{Service, error_header, unavailable};
 use crate::convert::region_to_proto;
 use crate::leadership::Leadership;
@@ -71,7 +72,8 @@ impl Service {
             cluster
                 .losses(state.routes(), &named, &stopped)
                 .and_then(|mut losses| {
-                    losses.truncate(RANGES_MAX);
+                    let mut page = Page::new(RANGES_MAX);
+                    losses.retain(|it| page.admit(&it.start, &it.end));
                     for loss in &mut losses {
                         coordinator.recreations.complete(loss);
                     }

@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use super::audit::audited;
 use super::explain::refused_stores;
 use super::operators::list_running;
+use super::page::Page;
 use super::zones::zones_and_hosts;
 use super::{Service, lag_bytes, respond, to_millis};
 use crate::convert::{
@@ -22,9 +23,6 @@ use crate::readiness::VersionReadiness;
 use crate::schedule::{Cluster, ClusterModel, Health, Outage};
 use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 use crate::view::{Purpose, RegionView, StoreState};
-
-/// Maximum number of regions in one response.
-const REGIONS_MAX: usize = 10_000;
 
 #[tonic::async_trait]
 impl placement::placement_server::Placement for Service {
@@ -399,16 +397,13 @@ fn list_regions(
     request: &placement::OverviewRequest,
     now: Duration,
 ) -> Vec<placement::RegionStatus> {
-    let limit = match request.limit as usize {
-        0 => REGIONS_MAX,
-        limit => limit.min(REGIONS_MAX),
-    };
+    let mut page = Page::new(request.limit as usize);
     let cluster = Cluster::new(view, state.settings(), now);
     let now_known = |region| view.regions.get(region);
     state
         .routes()
         .iter_from(&request.start_key)
-        .take(limit)
+        .take_while(|region| page.admit(&region.start, &region.end))
         .map(|region| {
             let known = now_known(&region.id);
             let flow = known.map(|known| known.flow.at(now)).unwrap_or_default();

@@ -28,9 +28,6 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum length of a lookup key. Clients find the last region with a key above all stored keys.
 const KEY_BYTES_MAX: usize = 128 << 10;
 
-/// Maximum number of regions in one response, which keeps it well under 4 MiB.
-const REGIONS_MAX: usize = 10_000;
-
 /// A region with its leader's latest report.
 struct LocatedRegion {
     region: Region,

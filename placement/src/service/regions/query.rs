@@ -16,9 +16,13 @@ use tinykv_replica::Region;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::super::client_kind::Caller;
+use super::super::page::REGIONS_MAX;
 use super::super::{ResponseStream, Service};
-use super::{REGIONS_MAX, check_key, not_bootstrapped, region_before, region_containing};
+use super::{check_key, not_bootstrapped, region_before, region_containing};
 use crate::convert::region_to_proto;
+
+/// Maximum size of the boundaries in one response. The protocol cannot answer only a part of a request.
+const BOUND_BYTES_MAX: usize = 16 << 20;
 
 impl Service {
     /// Returns a stream with one response per request, in order.
@@ -92,6 +96,13 @@ impl Service {
             }
             (key_ids, prev_key_ids)
         };
+        let bytes: usize = found.values().map(|it| it.start.len() + it.end.len()).sum();
+        if bytes > BOUND_BYTES_MAX {
+            return Err(Status::invalid_argument(format!(
+                "the boundaries of these regions have {bytes} bytes, {BOUND_BYTES_MAX} are allowed in one \
+                 response: look up fewer at once"
+            )));
+        }
         let complete = |(id, region): (GroupId, Region)| {
             let seen = region_to_proto(&region, key_view)?;
             let found = self.attach_view(&leadership, region).into_proto(seen);

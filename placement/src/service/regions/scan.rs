@@ -6,8 +6,9 @@ use tinykv_replica::Region;
 use tonic::{Request, Response, Status};
 
 use super::super::client_kind::Caller;
+use super::super::page::{Page, REGIONS_MAX};
 use super::super::{Service, error_header};
-use super::{REGIONS_MAX, check_key, not_bootstrapped, region_containing};
+use super::{check_key, not_bootstrapped, region_containing};
 use crate::convert::region_to_proto;
 use crate::leadership::Leadership;
 use crate::state::Routes;
@@ -15,19 +16,19 @@ use crate::state::Routes;
 /// A region, and its message with the bounds in the client's key encoding.
 type ScannedRegion = (Region, metapb::Region);
 
-/// Returns each region that overlaps the ranges once. The ranges must be sorted and disjoint.
+/// Returns each region that overlaps the ranges once, until the page is full. The ranges must be sorted
+/// and disjoint.
 fn regions_in_ranges(
     routes: &Routes,
     ranges: &[pdpb::KeyRange],
     key_view: KeyView,
-    limit: usize,
+    mut page: Page,
 ) -> Vec<ScannedRegion> {
     let mut found: Vec<ScannedRegion> = Vec::new();
     for range in ranges {
         let first = region_containing(routes, &range.start_key, key_view);
         let start = first.map_or(&range.start_key, |region| &region.start);
         let last = found.last().map(|(region, _)| region.id);
-        let left = limit - found.len();
         found.extend(
             routes
                 .iter_from(start)
@@ -37,8 +38,11 @@ fn regions_in_ranges(
                 })
                 // One range may end in the region in which the next one starts.
                 .skip_while(|(region, _)| Some(region.id) == last)
-                .take(left),
+                .take_while(|(_, seen)| page.admit(&seen.start_key, &seen.end_key)),
         );
+        if page.is_full() {
+            break;
+        }
     }
     found
 }
@@ -58,25 +62,21 @@ fn range_error(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
     }
 }
 
-fn scan_limit(told: i32) -> usize {
-    let told = usize::try_from(told).ok().filter(|limit| *limit > 0);
-    told.unwrap_or(REGIONS_MAX).min(REGIONS_MAX)
-}
-
 impl Service {
     fn scan(
         &self,
         leadership: &Leadership,
         ranges: &[pdpb::KeyRange],
         key_view: KeyView,
-        limit: usize,
+        limit: i32,
     ) -> Option<Vec<pdpb::Region>> {
         let found = {
             let state = self.group().state().read();
             if !state.is_bootstrapped() {
                 return None;
             }
-            regions_in_ranges(state.routes(), ranges, key_view, limit)
+            let page = Page::new(usize::try_from(limit).unwrap_or(0));
+            regions_in_ranges(state.routes(), ranges, key_view, page)
         };
         let complete = |(region, seen)| self.attach_view(leadership, region).into_proto(seen);
         Some(found.into_iter().map(complete).collect())
@@ -95,7 +95,7 @@ impl Service {
             start_key: message.start_key,
             end_key: message.end_key,
         };
-        let found = self.scan(&leadership, &[range], key_view, scan_limit(message.limit));
+        let found = self.scan(&leadership, &[range], key_view, message.limit);
         let Some(regions) = found else {
             return Ok(Response::new(pdpb::ScanRegionsResponse {
                 header: Some(not_bootstrapped(header)),
@@ -117,7 +117,7 @@ impl Service {
     }
 
     /// Scans several ranges. Routes have no gaps, so the returned regions always cover the ranges
-    /// up to the limit.
+    /// up to the end of the page.
     pub(in super::super) async fn batch_scan_regions(
         &self,
         request: Request<pdpb::BatchScanRegionsRequest>,
@@ -143,12 +143,7 @@ impl Service {
                 error_header(header, pdpb::ErrorType::Unknown, mistake),
                 Vec::new(),
             ),
-            None => match self.scan(
-                &leadership,
-                &message.ranges,
-                key_view,
-                scan_limit(message.limit),
-            ) {
+            None => match self.scan(&leadership, &message.ranges, key_view, message.limit) {
                 Some(regions) => (header, regions),
                 None => (not_bootstrapped(header), Vec::new()),
             },
