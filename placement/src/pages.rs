@@ -36,6 +36,9 @@ use crate::view::StoreState;
 /// Maximum number of full stores that `/health` lists.
 const LISTED_STORES_MAX: usize = 5;
 
+/// Maximum size of the leader's response to a forwarded request. It grows with the number of stores.
+const LEADER_RESPONSE_BYTES_MAX: usize = 64 << 20;
+
 /// The handles that any member needs to forward a page request to the leader.
 #[derive(Clone)]
 pub(crate) struct LeaderProxy {

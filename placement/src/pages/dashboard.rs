@@ -25,7 +25,7 @@ use tinykv_tls::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
-use super::{LeaderProxy, markdown};
+use super::{LEADER_RESPONSE_BYTES_MAX, LeaderProxy, markdown};
 use crate::service::MapQuery;
 
 /// The path below `/dashboard`, the media subtype and the contents of each file.
@@ -219,7 +219,12 @@ impl Page {
             self.leader_client = service.remote_leader(credentials).await?;
         }
         let answer = match self.leader_client.clone() {
-            Some(channel) => PlacementClient::new(channel).dashboard(request).await,
+            Some(channel) => {
+                PlacementClient::new(channel)
+                    .max_decoding_message_size(LEADER_RESPONSE_BYTES_MAX)
+                    .dashboard(request)
+                    .await
+            }
             None => service.dashboard(Request::new(request)).await,
         };
         Ok(answer?.into_inner())

@@ -366,7 +366,7 @@ async fn http_pages_are_served_on_the_grpc_port() {
     };
     let page = get("/pd/api/v1/regions").await;
     assert!(page.starts_with("HTTP/1.1 200"), "{page}");
-    assert!(page.contains("\"count\":6,"), "{page}");
+    assert!(page.contains("\"count\":6}"), "{page}");
     assert!(get("/health").await.contains("\"healthy\":true"));
     let metrics = get("/metrics").await;
     assert!(metrics.contains("tinykv_placement_regions 6"), "{metrics}");
