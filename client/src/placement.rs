@@ -475,7 +475,8 @@ fn error_from_status(status: &Status, message: String) -> CallError {
         message: status.message().to_owned(),
     };
     match status.code() {
-        Code::InvalidArgument => refused(pdpb::ErrorType::InvalidValue),
+        // A message above the size limit is out of range.
+        Code::InvalidArgument | Code::OutOfRange => refused(pdpb::ErrorType::InvalidValue),
         Code::FailedPrecondition | Code::PermissionDenied => refused(pdpb::ErrorType::Unknown),
         Code::Unauthenticated => CallError::Unauthenticated {
             message: status.message().to_owned(),

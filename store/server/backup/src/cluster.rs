@@ -34,6 +34,10 @@ use crate::job::is_one_moment;
 use crate::retry::{no_leader, with_retries};
 use crate::{Host, HostFuture, Location, Region, Runtime, SystemRuntime};
 
+/// Maximum size of a store's response. A capture or a survey lists its regions at one moment, and so cannot
+/// have pages. The store's memory for regions bounds it.
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
+
 /// Timeout for processing one region or file. A dead store is detected sooner, through its
 /// connection.
 const CALL_TIME_MAX: Duration = Duration::from_secs(600);
@@ -240,7 +244,10 @@ impl Cluster {
             let client = BackupClient::new(self.channel(store.id, &store.address));
             stores.insert(
                 store.id,
-                (store.address, client.max_decoding_message_size(64 << 20)),
+                (
+                    store.address,
+                    client.max_decoding_message_size(RESPONSE_BYTES_MAX),
+                ),
             );
         }
     }

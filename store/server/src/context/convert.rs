@@ -31,11 +31,19 @@ pub(crate) fn epoch_to_proto(epoch: RegionEpoch) -> metapb::RegionEpoch {
 /// Converts a region to its wire format, with bounds in the form that the client sees. Returns
 /// `None` if the region is empty in that view.
 pub fn region_to_proto(region: &Region, key_view: KeyView) -> Option<metapb::Region> {
-    let bounds = space::bounds(region).seen_by(key_view)?;
+    let bounds = space::bounds(region);
+    let (start_key, end_key) = match key_view {
+        // Heartbeats and reports hold many regions at once, so they share the bounds.
+        KeyView::Stored if !bounds.is_empty() => (region.start.clone(), region.end.clone()),
+        _ => {
+            let seen = bounds.seen_by(key_view)?;
+            (Bytes::from(seen.start), Bytes::from(seen.end))
+        }
+    };
     Some(metapb::Region {
         id: region.id.0,
-        start_key: Bytes::from(bounds.start),
-        end_key: Bytes::from(bounds.end),
+        start_key,
+        end_key,
         region_epoch: Some(epoch_to_proto(region.epoch)),
         peers: region.peers.iter().copied().map(peer_to_proto).collect(),
     })

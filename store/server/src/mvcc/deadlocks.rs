@@ -23,6 +23,9 @@ const WAIT_MIN: Duration = Duration::from_millis(50);
 /// Maximum number of waits that placement accepts in one report.
 const WAITS_MAX: usize = 1_000;
 
+/// Maximum size of the keys in one report. Placement accepts requests of up to 4 MiB.
+const KEY_BYTES_MAX: usize = 2 << 20;
+
 /// Reports lock waits and breaks deadlocks until the store stops.
 pub(crate) async fn run(context: StoreContext, mvcc: MvccService) {
     let (platform, waits) = (context.platform.as_ref(), &mvcc.state.lock_waits);
@@ -46,11 +49,16 @@ pub(crate) async fn run(context: StoreContext, mvcc: MvccService) {
             continue;
         }
         has_told = !lasting.is_empty();
+        let mut key_bytes = 0;
+        let fitting = lasting.iter().take_while(|wait| {
+            key_bytes += wait.key.len();
+            key_bytes <= KEY_BYTES_MAX
+        });
         let report = placement::ReportLockWaitsRequest {
             header: None,
             store_id: context.store.0,
             follows,
-            waits: lasting.iter().map(to_proto).collect(),
+            waits: fitting.map(to_proto).collect(),
         };
         // After a failure, the next report starts a new sequence with the current placement leader.
         let found = platform.report_lock_waits(report).await;

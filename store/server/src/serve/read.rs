@@ -43,6 +43,9 @@ const TIME_ADVANCES_MAX: usize = 3;
 /// Maximum number of regions returned to a client with a stale epoch.
 const RETURNED_REGIONS_MAX: usize = 64;
 
+/// The size of their boundaries at which no further region is returned. The client looks up the others.
+const RETURNED_BOUND_BYTES_MAX: usize = 64 << 10;
+
 /// Maximum number of keys of a scan that needs no slot.
 pub(crate) const SHORT_SCAN_KEYS_MAX: usize = 256;
 
@@ -388,9 +391,11 @@ impl Calls {
         let behind = region.epoch.version.saturating_sub(target.epoch.version);
         let cut_off = usize::try_from(behind).unwrap_or(usize::MAX);
         let mut regions = vec![Arc::clone(region)];
+        let mut bytes = 0;
         while regions.len() <= cut_off && regions.len() < RETURNED_REGIONS_MAX {
             let last = regions.last().expect("one at least");
-            let next = if last.end.is_empty() {
+            bytes += last.start.len() + last.end.len();
+            let next = if last.end.is_empty() || bytes >= RETURNED_BOUND_BYTES_MAX {
                 None
             } else {
                 self.shared.platform.directory().find(&last.end)

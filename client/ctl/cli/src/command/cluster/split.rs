@@ -27,6 +27,9 @@ use crate::status::{Region, overview_with_regions};
 /// Maximum number of keys in one command.
 const KEYS_MAX: usize = 100_000;
 
+/// Maximum size of one operator's keys. Its order carries them once, and the report of the split twice.
+const OPERATOR_BYTES_MAX: usize = 1 << 20;
+
 /// Number of operators that are started before the command waits for them.
 const OPERATORS_AT_ONCE_MAX: usize = 16;
 
@@ -274,9 +277,11 @@ fn plan_round(keys: &BTreeSet<Bytes>, regions: &[[Bytes; 2]]) -> Vec<Batch> {
     let position = |key: &Bytes| regions.partition_point(|[start, _]| start <= key);
     let batch = |all: &[&Bytes]| {
         // Leave parts that later operators can each split at their maximum number of keys.
+        let longest = all.iter().map(|key| key.len()).fold(1, usize::max);
+        let keys_max = (OPERATOR_BYTES_MAX / longest).clamp(1, SPLIT_KEYS_MAX);
         let mut parts = all.len() + 1;
-        while parts > SPLIT_KEYS_MAX + 1 {
-            parts = parts.div_ceil(SPLIT_KEYS_MAX + 1);
+        while parts > keys_max + 1 {
+            parts = parts.div_ceil(keys_max + 1);
         }
         let count = parts - 1;
         let keys = (1..=count).map(|at| all[at * (all.len() + 1) / (count + 1) - 1].clone());
@@ -294,6 +299,19 @@ fn plan_round(keys: &BTreeSet<Bytes>, regions: &[[Bytes; 2]]) -> Vec<Batch> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operator_has_fewer_keys_if_they_are_long() {
+        for count in [16, 17, 64] {
+            let keys = (0..count).map(|it| Bytes::from(vec![it; tinykv_keys::KEY_BYTES_MAX]));
+            let batches = plan_round(&keys.collect(), &[Default::default()]);
+            let bytes: usize = batches[0].keys.iter().map(Bytes::len).sum();
+            assert!(
+                (1..=OPERATOR_BYTES_MAX).contains(&bytes),
+                "{count}: {bytes}"
+            );
+        }
+    }
 
     #[test]
     fn each_key_is_split_at_once_inside_its_region_by_few_operators() {
