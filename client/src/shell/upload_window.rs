@@ -15,7 +15,7 @@ use crate::retry::Failure;
 /// The size up to which a request needs no room in the window.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The size of the window, which is twice a store's largest flow-control window.
+/// The size of the window, which is eight of a store's largest flow-control windows for a stream.
 const WINDOW_BYTES: usize = 32 << 20;
 
 /// A request's wait for room. The task that sends the request polls it, and sends nothing after `None`.

@@ -49,8 +49,8 @@ pub struct Shares {
     /// The limit for running reads, Redis commands and transactions, with their unsent responses. It
     /// overlaps the cache, which [shrinks](Shares::cache_beside) meanwhile.
     pub calls: u64,
-    /// The flow-control window of a connection.
-    pub connection_window: u32,
+    /// The flow-control window of a stream.
+    pub stream_window: u32,
 }
 
 /// Maximum number of memtables: the active one and those waiting to be flushed.
@@ -71,7 +71,7 @@ impl Shares {
         // The rest is for responses, per-region state and the allocator, which rounds blocks up by
         // a fifth. A full cache alone must not trigger memory throttling.
         let cache = (budget.saturating_sub(others) / 5 * 3).max(4 * MIB);
-        let window = (budget / 128).clamp(512 << 10, 16 * MIB);
+        let window = (budget / 512).min(4 * MIB);
         Shares {
             budget,
             cache,
@@ -80,7 +80,7 @@ impl Shares {
             log_queue,
             resp,
             calls: (budget.saturating_sub(128 * MIB) / 2).clamp(32 * MIB, 2048 * MIB),
-            connection_window: u32::try_from(window).expect("at most 16 MiB"),
+            stream_window: u32::try_from(window).expect("at most 4 MiB"),
         }
     }
 
@@ -171,13 +171,13 @@ mod tests {
     fn budgets_are_divided_into_the_expected_shares() {
         // In MiB: budget; cache, memtable, commands, log queue, RESP, window in KiB.
         let table = [
-            (0, [4, 3, 10, 8, 8, 768]),
-            (96, [4, 3, 10, 8, 8, 768]),
-            (128, [19, 5, 10, 8, 8, 1024]),
-            (512, [155, 20, 42, 32, 32, 4096]),
-            (1 << 10, [349, 40, 64, 64, 64, 8192]),
-            (4 << 10, [2008, 64, 64, 64, 256, 16384]),
-            (64 << 10, [38872, 64, 64, 64, 256, 16384]),
+            (0, [4, 3, 10, 8, 8, 192]),
+            (96, [4, 3, 10, 8, 8, 192]),
+            (128, [19, 5, 10, 8, 8, 256]),
+            (512, [155, 20, 42, 32, 32, 1024]),
+            (1 << 10, [349, 40, 64, 64, 64, 2048]),
+            (4 << 10, [2008, 64, 64, 64, 256, 4096]),
+            (64 << 10, [38872, 64, 64, 64, 256, 4096]),
         ];
         for (budget, expected) in table {
             let shares = Shares::from_budget(budget << 20);
@@ -187,7 +187,7 @@ mod tests {
                 shares.commands >> 20,
                 shares.log_queue >> 20,
                 shares.resp >> 20,
-                u64::from(shares.connection_window) >> 10,
+                u64::from(shares.stream_window) >> 10,
             ];
             assert_eq!(found, expected, "{budget} MiB");
         }

@@ -47,9 +47,14 @@ pub use executor::yield_stream;
 
 /// Maximum number of open streams per connection. Further streams wait at the client.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// Flow-control window of one connection in bytes, unless the memory budget is small. A stream gets
-/// a quarter of it.
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// Flow-control window of one stream in bytes, unless the memory budget is small.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// The window of a connection, in windows of a stream.
+///
+/// h2 charges each unread frame what it lacks of 256 bytes, and closes the connection when the charges exceed
+/// half of the connection's window. hyper has no setting for that. With this ratio, a stream's window can be
+/// full of frames of 29 bytes, and a call that names its region is longer.
+const CONNECTION_WINDOW_STREAMS: u32 = 16;
 /// Maximum number of streams that a client may reset before they are accepted. Beyond it the
 /// connection closes. Clients reset a stream for each call that times out, and many do at once
 /// during an election.
@@ -67,6 +72,7 @@ pub struct Listener {
     acceptor: Acceptor,
     connections: Connections,
     address: SocketAddr,
+    /// The flow-control window of a stream.
     window_bytes: u32,
     memory: Option<MemoryMonitor>,
     guard: Arc<Guard>,
@@ -107,7 +113,7 @@ impl Listener {
             acceptor: Acceptor::new(listener, "gRPC", None),
             connections: Connections::new(descriptors::shares().without_resp()),
             address,
-            window_bytes: CONNECTION_WINDOW_BYTES,
+            window_bytes: STREAM_WINDOW_BYTES,
             memory: None,
             guard: Arc::default(),
             startup: None,
@@ -122,12 +128,12 @@ impl Listener {
         self
     }
 
-    /// Enables memory limits: connections get the budget's flow-control window, and requests wait
+    /// Enables memory limits: streams get the budget's flow-control window, and requests wait
     /// while memory is low.
     #[must_use]
     pub fn with_memory_limits(self, shares: &memory::Shares, memory: &MemoryMonitor) -> Listener {
         Listener {
-            window_bytes: shares.connection_window,
+            window_bytes: shares.stream_window,
             memory: Some(memory.clone()),
             ..self
         }
@@ -323,8 +329,8 @@ async fn serve_connection(
     http.http1().timer(TokioTimer::new());
     http.http2()
         .timer(TokioTimer::new())
-        .initial_stream_window_size(window_bytes / 4)
-        .initial_connection_window_size(window_bytes)
+        .initial_stream_window_size(window_bytes)
+        .initial_connection_window_size(CONNECTION_WINDOW_STREAMS * window_bytes)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
         .max_local_error_reset_streams(PENDING_RESETS_MAX)

@@ -244,3 +244,72 @@ async fn a_request_for_another_recipient_is_refused_and_its_connection_closed() 
     );
     tokio::time::timeout(LIMIT, server).await.expect("in time");
 }
+
+/// Encodes an HTTP/2 frame.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+#[tokio::test]
+async fn a_window_of_small_unread_frames_keeps_the_connection_open() {
+    const DATA: u8 = 0;
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    const GOAWAY: u8 = 7;
+    const ACK: u8 = 1;
+    const END_HEADERS: u8 = 4;
+    // The shortest get that names its region.
+    const CALL: [u8; 30] = [0; 30];
+
+    let window_bytes = memory::Shares::from_budget(128 << 20).stream_window;
+    let listener = Listener {
+        window_bytes,
+        ..Listener::bind(loopback()).await.expect("bind")
+    };
+    let listener = listener.start();
+    let address = listener.address();
+    let never_reads = async |_unread: axum::body::Body| std::future::pending::<()>().await;
+    let pages = axum::Router::new().route("/never", get(never_reads));
+    let asking = async {
+        let mut block = Vec::new();
+        for (name, value) in [
+            (":method", "GET"),
+            (":scheme", "http"),
+            (":authority", "localhost"),
+            (":path", "/never"),
+        ] {
+            block.extend([0, name.len() as u8].into_iter().chain(name.bytes()));
+            block.extend([value.len() as u8].into_iter().chain(value.bytes()));
+        }
+        let mut stream = TcpStream::connect(address).await.expect("connect");
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        let hello = [preface, frame(SETTINGS, 0, 0, &[])].concat();
+        stream.write_all(&hello).await.expect("send");
+        let backlog = [
+            frame(SETTINGS, ACK, 0, &[]),
+            frame(HEADERS, END_HEADERS, 1, &block),
+            frame(DATA, 0, 1, &CALL).repeat(window_bytes as usize / CALL.len()),
+            frame(PING, 0, 0, &[0; 8]),
+        ];
+        // The answer to the ping shows that the server has taken all frames before it.
+        loop {
+            let mut head = [0; 9];
+            stream.read_exact(&mut head).await.expect("a frame");
+            let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            stream.read_exact(&mut payload).await.expect("its payload");
+            match (head[3], head[4]) {
+                (SETTINGS, 0) => stream.write_all(&backlog.concat()).await.expect("send"),
+                (GOAWAY, _) => panic!("closed: {}", payload.escape_ascii()),
+                (PING, ACK) => return,
+                _ => {}
+            }
+        }
+    };
+    // A stopping server would wait for the open request.
+    tokio::select! {
+        () = listener.serve(Routes::default(), pages, std::future::pending()) => unreachable!("it is not stopped"),
+        answered = tokio::time::timeout(LIMIT, asking) => answered.expect("in time"),
+    }
+}
