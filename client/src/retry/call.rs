@@ -15,6 +15,10 @@ use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreI
 /// election; a member that takes longer is not going to respond.
 pub const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_millis(2_500);
 
+/// A look-up that the deadline ends sooner than this says nothing about placement, unless it had most of the
+/// call's time.
+const LOOKUP_TIME_MIN: Duration = Duration::from_millis(250);
+
 /// Timeout of a read's first attempt; it doubles after each attempt that times out. A read outlasts
 /// it while its store is responsive and leads the region. A write is never retried after a timeout, so
 /// its attempt may use all the remaining time.
@@ -507,9 +511,14 @@ impl Call {
 
     /// Records a failed lookup and schedules a retry.
     fn lookup_failed(&mut self, tried: Tried, failure: LookupFailure, now: Duration) {
-        self.log
-            .add(self.lookup_began, now, tried, failure.to_string());
-        if !self.is_cut_short(self.lookup_began, now) {
+        let began = self.lookup_began;
+        let time_min = LOOKUP_TIME_MIN.min(self.limit / 2);
+        let had_no_time = now >= self.deadline && now.saturating_sub(began) < time_min;
+        if had_no_time || self.is_cut_short(began, now) {
+            self.log
+                .add(began, now, tried, "cut short by the deadline".to_owned());
+        } else {
+            self.log.add(began, now, tried, failure.to_string());
             self.last_failure = Some(failure.into());
         }
         self.retry_after(Duration::ZERO, now);

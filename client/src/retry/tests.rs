@@ -161,6 +161,24 @@ fn an_error_names_the_lasting_cause_and_not_the_last_attempt() {
     }
 }
 
+#[test]
+fn a_lookup_that_the_deadline_cuts_short_does_not_blame_placement() {
+    let mut scene = Scene::cold(Access::Read);
+    scene.now += LIMIT - ms(20);
+    assert_matches!(scene.step(), Step::Locate { .. });
+    scene.now = scene.call.deadline();
+    scene
+        .call
+        .on_located(&mut scene.routes, placement_silent(), scene.now);
+    let error = scene.gives_up();
+    let text = error.to_string();
+    assert!(
+        !error.is_unreachable() && !text.contains("placement"),
+        "{text}"
+    );
+    assert!(text.contains("cut short by the deadline"), "{text}");
+}
+
 fn misrouted(how: Misrouted) -> Failure {
     Failure::Misrouted {
         how,
