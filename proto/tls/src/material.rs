@@ -1,8 +1,7 @@
 //! Builds rustls configurations from PEM files, with every check that is possible before
 //! connecting.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,10 +15,7 @@ use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier}
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
-use crate::{Certificate, TlsError};
-
-/// Maximum number of bytes read from a file. A system's whole CA bundle is a tenth of this size.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+use crate::{Certificate, TlsError, read_small_file};
 
 const VERSIONS_SUPPORTED: &str = "ring supports TLS 1.2 and 1.3";
 
@@ -196,10 +192,7 @@ pub fn shown_private_path(path: &Path) -> &Path {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(|error| read_error(path, &error))?;
+    let bytes = read_small_file(path).map_err(|error| read_error(path, &error))?;
     // Editors on Windows write a byte-order mark.
     Ok(bytes
         .strip_prefix(b"\xEF\xBB\xBF")

@@ -89,7 +89,7 @@ where
     let outcome = settings::load_from::<T>(&Sources {
         arguments: arguments.into_iter().collect(),
         environment: &|name| std::env::var_os(name),
-        read_file: &|path| std::fs::read_to_string(path),
+        read_file: &|path| tinykv_tls::read_small_text(path),
     })
     .and_then(|loaded| match loaded {
         LoadOutcome::Print(text) => {

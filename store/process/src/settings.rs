@@ -139,7 +139,7 @@ pub fn load<T: CommandFactory + FromArgMatches>() -> Result<LoadOutcome<T>, Fail
     load_from(&Sources {
         arguments: std::env::args_os().collect(),
         environment: &|name| std::env::var_os(name),
-        read_file: &|path| std::fs::read_to_string(path),
+        read_file: &|path| tinykv_tls::read_small_text(path),
     })
 }
 

@@ -124,7 +124,7 @@ impl Authority<'_> {
     /// certificate lacks, except that a process moves to the `given` hosts, if there are any.
     pub(crate) fn renewed_holder(self, name: &str, given: Vec<String>) -> Result<Holder, Failure> {
         let path = self.certificate(name);
-        let present = std::fs::read(&path)
+        let present = tinykv_tls::read_small_file(&path)
             .ok()
             .and_then(|pem| tinykv_tls::certificate_with_served_hosts(&pem));
         let path = path.display();
@@ -156,7 +156,7 @@ impl Authority<'_> {
     /// Returns all trusted certificates in PEM format.
     pub(crate) fn trusted_pem(self) -> Result<String, Failure> {
         let path = self.certificate(CA);
-        std::fs::read_to_string(&path).map_err(|error| {
+        tinykv_tls::read_small_text(&path).map_err(|error| {
             Failure::Refused(format!(
                 "cannot read {}: {error}; make an authority with `tinykv-ctl cert init`, or name it with --dir",
                 path.display()

@@ -12,6 +12,9 @@ use super::{RecordError, UtcTime, WrittenRecord};
 /// The fields that a collection's record shares with a string's.
 const COMMON_FIELDS: [&str; 4] = ["redis_db", "key", "key_base64", "expires_at"];
 
+/// Maximum number of values in the lists of one record. The longest entry of a stream has fewer.
+const VALUES_MAX: usize = 2 << 20;
+
 /// The other fields.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -118,6 +121,16 @@ pub(super) fn parse(
     kind: CollectionKind,
     expires_at: Option<UtcTime>,
 ) -> Result<Bytes, RecordError> {
+    // A parsed element takes up to fifty times the memory of its text.
+    let commas = object.0.iter().map(|(_, it)| count_commas(it.get()));
+    if commas.sum::<usize>() >= VALUES_MAX {
+        return Err(format!(
+            "more than {VALUES_MAX} values, the most that a record may have; continue the {} in further \
+             records, with `more` and `offset`",
+            kind.name()
+        )
+        .into());
+    }
     let own = object
         .0
         .iter()
@@ -137,6 +150,22 @@ pub(super) fn parse(
     }
     chunk.check().map_err(invalid)?;
     Ok(chunk.encode())
+}
+
+/// Counts the commas of valid JSON that are outside its strings.
+fn count_commas(json: &str) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (json.bytes(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => {
+                let _escaped = bytes.next();
+            }
+            b',' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 impl Body {

@@ -7,7 +7,6 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use std::ops::ControlFlow;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_json::value::RawValue;
 
 use super::json::{self, Object};
 use super::lines::RECORD_BYTES_MAX;
@@ -137,16 +136,17 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Completeness, A::Error> {
-        let mut fields: Vec<(String, Box<RawValue>)> = Vec::new();
+        let mut object = Object::default();
         let mut is_list = false;
         while let Some(name) = map.next_key::<String>()? {
             if name == "kvs" {
                 is_list = true;
                 map.next_value_seed(Document(&mut *self.0))?;
             } else {
-                fields.push((name, map.next_value()?));
+                object.push::<A::Error>(name, map.next_value()?)?;
             }
         }
+        let fields = &object.0;
         let names: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
         let has_more = fields
             .iter()
@@ -159,7 +159,7 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
             // An `etcdctl` response without any keys.
             (false, true) if names.contains(&"header") => Ok(Completeness::Whole),
             (false, _) => {
-                if self.0(Object(fields)) {
+                if self.0(object) {
                     Err(A::Error::custom("stopped"))
                 } else {
                     Ok(Completeness::Whole)

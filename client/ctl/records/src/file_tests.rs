@@ -138,3 +138,31 @@ fn suspicious_files_get_a_warning() {
         assert_eq!(warnings(file), "", "{file}");
     }
 }
+
+#[test]
+fn a_record_of_too_many_parts_is_refused_before_they_are_built() {
+    let fields = format!(r#"{{{}"key":"k"}}"#, r#""":0,"#.repeat(70_000));
+    let items = r#""","#.repeat(2 << 20);
+    for (file, reason) in [
+        (format!("{fields}\n"), "65536 fields"),
+        (format!("[{fields}]"), "65536 fields"),
+        (fields.replacen('{', "{\n", 1), "65536 fields"),
+        (
+            format!(r#"{{"key":"k","type":"list","items":[{items}""]}}"#),
+            "2097152 values",
+        ),
+    ] {
+        let problem = import(file.as_bytes()).expect_err(reason);
+        assert!(problem.what.contains(reason), "{problem}");
+    }
+    let commas = ",".repeat(2 << 20);
+    let file = format!(r#"{{"key":"k","type":"list","items":["\"{commas}"]}}"#);
+    assert_eq!(import(file.as_bytes()).expect("one item").0.len(), 1);
+}
+
+#[test]
+fn a_problem_quotes_only_the_start_of_a_long_record() {
+    let file = format!(r#"{{"key":"k","value":"v","{}":0}}"#, "é".repeat(10_000));
+    let problem = import(file.as_bytes()).expect_err("an unknown field");
+    assert!(problem.what.len() < 5_000 && problem.what.ends_with('…'));
+}

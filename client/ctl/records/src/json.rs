@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -22,6 +22,9 @@ const FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "expire
 /// because it makes the key expire.
 const ETCD_FIELDS: [&str; 3] = ["create_revision", "mod_revision", "version"];
 
+/// Maximum number of fields in a record. Each takes ten times the memory of its shortest text.
+const FIELDS_MAX: usize = 65_536;
+
 /// A JSON object whose values are kept verbatim, so that numbers keep their formatting.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object(pub(super) Vec<(String, Box<RawValue>)>);
@@ -37,11 +40,11 @@ impl<'de> Deserialize<'de> for Object {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object, A::Error> {
-                let mut fields = Vec::with_capacity(3);
-                while let Some(field) = map.next_entry()? {
-                    fields.push(field);
+                let mut object = Object(Vec::with_capacity(3));
+                while let Some((name, value)) = map.next_entry()? {
+                    object.push::<A::Error>(name, value)?;
                 }
-                Ok(Object(fields))
+                Ok(object)
             }
         }
         deserializer.deserialize_map(Fields)
@@ -95,6 +98,17 @@ pub(super) fn syntax_error(error: &serde_json::Error) -> (String, u64) {
 }
 
 impl Object {
+    /// Adds a field that was just parsed, unless the object has too many.
+    pub(super) fn push<E: Error>(&mut self, name: String, value: Box<RawValue>) -> Result<(), E> {
+        if self.0.len() == FIELDS_MAX {
+            return Err(E::custom(format!(
+                "more than {FIELDS_MAX} fields, the most that a record may have"
+            )));
+        }
+        self.0.push((name, value));
+        Ok(())
+    }
+
     fn get(&self, name: &str) -> Result<Option<&RawValue>, RecordError> {
         let mut found = self.0.iter().filter(|(field, _)| field == name);
         match (found.next(), found.next()) {

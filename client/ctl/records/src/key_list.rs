@@ -12,10 +12,11 @@ const LIST_BYTES_MAX: usize = 64 << 20;
 /// Reads all keys of a list in UTF-8 or UTF-16, which may be compressed. Blank lines are skipped.
 ///
 /// # Errors
-/// The input cannot be read, is too long, or has a line that is not a key in `format`.
+/// The input cannot be read, is too long, has more than `keys_max` keys, or has a line that is not a key in `format`.
 pub fn read_keys(
     input: impl Read + Send + 'static,
     format: Format,
+    keys_max: usize,
 ) -> Result<Vec<Vec<u8>>, Problem> {
     let mut bytes = Vec::new();
     let input = Decompressed::open(input, Lookahead::Whole)?.into_read();
@@ -30,10 +31,13 @@ pub fn read_keys(
     let detected = DetectedEncoding::detect(&bytes);
     let (text, has_errors) =
         (detected.encoding).decode_without_bom_handling(&bytes[detected.length..]);
-    let text = text.replace("\r\n", "\n");
-    let lines = (1..).zip(text.split(['\n', '\r']));
-    let parse = |(number, line): (u64, &str)| {
-        let key = if has_errors && line.contains(char::REPLACEMENT_CHARACTER) {
+    let lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')));
+    let parse = |(index, (number, line)): (usize, (u64, &str))| {
+        let key = if index == keys_max {
+            Err(format!(
+                "more than the {keys_max} keys that one command takes"
+            ))
+        } else if has_errors && line.contains(char::REPLACEMENT_CHARACTER) {
             Err(r"not UTF-8: convert the file, or write such bytes as \xNN".to_owned())
         } else if line.contains('\t') {
             Err(r"a line has one key and no value: write a tab in a key as \t".to_owned())
@@ -49,6 +53,7 @@ pub fn read_keys(
     };
     lines
         .filter(|it| !it.1.trim().is_empty())
+        .enumerate()
         .map(parse)
         .collect()
 }
@@ -64,7 +69,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-        read_keys(Cursor::new(bytes.to_vec()), Format::Escaped).map_err(|it| it.to_string())
+        read_keys(Cursor::new(bytes.to_vec()), Format::Escaped, 3).map_err(|it| it.to_string())
     }
 
     #[test]
@@ -78,6 +83,13 @@ mod tests {
         ] {
             assert_eq!(read(&file), Ok(vec!["é b".into(), b"a\xff".to_vec()]));
         }
+    }
+
+    #[test]
+    fn reading_ends_at_the_first_key_beyond_the_limit() {
+        assert_eq!(read(b"a\n\nb\nc\n\n").map(|it| it.len()), Ok(3));
+        let refusal = "line 5: more than the 3 keys that one command takes";
+        assert_eq!(read(b"a\n\nb\nc\nd\n\\q"), Err(refusal.to_owned()));
     }
 
     #[test]

@@ -220,7 +220,13 @@ impl RecordError {
         }
     }
 
-    fn at(self, line: u64) -> Problem {
+    fn at(mut self, line: u64) -> Problem {
+        // A message may quote the record, and `--check` keeps many messages.
+        const MESSAGE_BYTES_MAX: usize = 4 << 10;
+        if self.what.len() > MESSAGE_BYTES_MAX {
+            let end = self.what.floor_char_boundary(MESSAGE_BYTES_MAX);
+            self.what = format!("{}…", &self.what[..end]);
+        }
         Problem::at(line, self.column, self.what)
     }
 }

@@ -45,7 +45,8 @@ struct Client {
 /// Returns the client of a bucket. It is built again once its credentials have changed.
 pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Error> {
     let (url, variables) = (format!("{scheme}://{bucket}"), Variables::read()?);
-    let key_files = GOOGLE_KEY_FILE_VARS.map(|name| std::fs::read(variables.0.get(name)?).ok());
+    let key_files =
+        GOOGLE_KEY_FILE_VARS.map(|name| tinykv_tls::read_small_file(variables.0.get(name)?).ok());
     let settings = (variables, key_files);
     let is_current = |it: &&Client| it.url == url && it.settings == settings;
     if let Some(client) = CLIENTS.lock().iter().find(is_current) {
@@ -158,7 +159,8 @@ impl Variables {
                     "the file that {CREDENTIALS_FILE_VAR} names: {problem}"
                 ))
             };
-            let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
+            let text =
+                tinykv_tls::read_small_text(&path).map_err(|error| refuse(error.to_string()))?;
             let lines = text
                 .trim_start_matches('\u{feff}')
                 .lines()

@@ -9,7 +9,6 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::io::Read;
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -32,8 +31,6 @@ static KEY_FILE: Mutex<Option<PathBuf>> = Mutex::new(None);
 const MAGIC: &[u8; 8] = b"\0tinykv1";
 
 const HEADER_LEN: usize = 48;
-
-const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The keys of a key file. The first encrypts, and all decrypt. Without any, files stay plain.
 #[derive(Clone, Default)]
@@ -58,11 +55,9 @@ impl Keys {
         let Some(path) = Keys::file() else {
             return Ok(Keys::default());
         };
-        let mut text = Vec::new();
-        std::fs::File::open(&path)
-            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut text))
+        tinykv_tls::read_small_file(&path)
             .map_err(|error| Error::Refused(error.to_string()))
-            .and_then(|_| Keys::parse(&String::from_utf8_lossy(&text)))
+            .and_then(|text| Keys::parse(&String::from_utf8_lossy(&text)))
             // The setting's value is not shown, because it may be a key by mistake.
             .map_err(|error| Error::Refused(format!("the file that {KEY_FILE_SETTING} names: {error}")))
     }

@@ -225,12 +225,12 @@ impl Split {
 
 fn read_file(file: &Path, global: &Global) -> Result<Vec<Vec<u8>>, Failure> {
     if file == "-" {
-        let keys = read_keys(io::stdin(), global.format);
+        let keys = read_keys(io::stdin(), global.format, KEYS_MAX);
         return keys.map_err(|problem| Failure::Refused(format!("standard input: {problem}")));
     }
     let refuse = |why: String| Failure::Refused(format!("{}: {why}", file.display()));
     let input = File::open(file).map_err(|error| refuse(error.to_string()))?;
-    read_keys(input, global.format).map_err(|problem| refuse(problem.to_string()))
+    read_keys(input, global.format, KEYS_MAX).map_err(|problem| refuse(problem.to_string()))
 }
 
 /// Returns the request to split a region, which is that of the first key if `region_id` is 0.

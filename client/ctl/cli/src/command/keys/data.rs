@@ -12,6 +12,7 @@ use tinykv_console::global::Global;
 use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output::{self, JsonArray};
 use tinykv_console::range::{Range, key_end, prefix_end};
+use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_records::WrittenRecord;
 use tinykv_records::text::{Format, escaped};
 
@@ -396,7 +397,13 @@ pub(crate) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
 fn read_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     std::io::stdin()
+        .take(VALUE_BYTES_MAX as u64 + 1)
         .read_to_end(&mut value)
         .map_err(|error| Failure::Refused(format!("standard input: {error}")))?;
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(Failure::Refused(format!(
+            "standard input has more than {VALUE_BYTES_MAX} bytes, the most that a value may have"
+        )));
+    }
     Ok(Bytes::from(value))
 }
