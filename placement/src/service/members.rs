@@ -28,6 +28,9 @@ fn member_to_proto(id: PeerId, name: &str, url: String) -> pdpb::Member {
     }
 }
 
+/// Maximum length of a new member's name, and of its address. A host name has at most 253 bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
 impl Service {
     /// Lists the members and the leader; any member can respond. The listed leader has just
     /// confirmed its leadership. The call waits for an election to finish, because clients require
@@ -112,6 +115,11 @@ impl Service {
         new: placement::NewMember,
     ) -> Result<Result<Command, String>, Status> {
         let address = new.url.strip_prefix("http://").unwrap_or(&new.url);
+        if new.name.len().max(address.len()) > TEXT_BYTES_MAX {
+            return Ok(Err(format!(
+                "a member's name and its address may each have {TEXT_BYTES_MAX} bytes"
+            )));
+        }
         if new.name.is_empty() || check_address(address, "the address").is_err() {
             return Ok(Err(format!(
                 "a new member needs a name and an address HOST:PORT, not `{}` and `{address}`",

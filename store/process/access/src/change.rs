@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use tinykv_keys::KEY_BYTES_MAX;
 
 use crate::{Grant, Level, Policy, Scope, SecretHash, User};
 
@@ -87,6 +88,8 @@ pub enum Refusal {
     NotHeld(Grantee, String),
     #[error("{0} would reach into keyspaces: give a longer prefix, --keyspace or --cluster")]
     Keyspaces(Grant),
+    #[error("the prefix has {0} bytes, and no key has more than {KEY_BYTES_MAX}")]
+    PrefixTooLong(usize),
     #[error("{0} has {GRANTS_MAX} grants, the most allowed: grant a shorter prefix instead")]
     TooManyGrants(Grantee),
     #[error(
@@ -222,6 +225,11 @@ impl Policy {
     /// revoking the narrower one would then have no effect. A higher level on part of a scope is
     /// allowed.
     fn grant(&mut self, holder: &Grantee, wanted: &Grant) -> Result<(), Refusal> {
+        if let Scope::Prefix(prefix) | Scope::Keyspace { prefix, .. } = &wanted.scope
+            && prefix.len() > KEY_BYTES_MAX
+        {
+            return Err(Refusal::PrefixTooLong(prefix.len()));
+        }
         if let Scope::Prefix(prefix) = &wanted.scope
             && (KEYSPACE_PREFIX.starts_with(prefix) || prefix.starts_with(KEYSPACE_PREFIX))
         {

@@ -169,3 +169,10 @@ fn only_a_name_that_was_never_a_user_has_full_access_before_authentication() {
     let enabled = again.with_changes(&[Change::Enable]).expect("enabled");
     assert!(!enabled.gives_full_access("bob"));
 }
+
+#[test]
+fn a_prefix_is_at_most_as_long_as_a_key() {
+    let grant = |bytes| with_ada(&[on_prefix(Level::Read, &vec![b'a'; bytes])]);
+    assert_matches!(grant(64 << 10), Ok(_));
+    assert_matches!(grant((64 << 10) + 1), Err(Refusal::PrefixTooLong(_)));
+}
