@@ -3,6 +3,7 @@
 mod limits;
 mod locks;
 mod playground;
+mod sizes;
 mod transactions;
 
 #[expect(dead_code, reason = "it is a program of its own")]

@@ -1,11 +1,12 @@
 //! Tests processes that lack a resource: file descriptors, a writable log, or a terminal.
 
+use std::fs::File;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use tinykv_cluster::Placements;
 use tinykv_cluster::health::wait_until_replicated;
 use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
+use tinykv_cluster::{Placements, free_ports};
 
 use crate::{TIME_LIMIT, binary, playground_offset, within_limit};
 
@@ -53,6 +54,25 @@ fn a_store_names_missing_resources_at_startup() {
     assert!(sentence.contains("--log-file /tmp"), "{sentence}");
     let sentence = refused(1_000, &["--memory", "32MiB"]);
     assert!(sentence.contains("--memory of 32 MiB"), "{sentence}");
+}
+
+#[test]
+fn an_endless_input_is_refused_before_any_connection() {
+    let sentence = refused(1_000, &["--config", "/dev/zero"]);
+    assert!(sentence.contains("larger than 4 MiB"), "{sentence}");
+    let unused_address = format!("127.0.0.1:{}", free_ports(1).expect("a port")[0]);
+    for (line, reason) in [
+        ("put key", "more than 8388608 bytes"),
+        ("region split --file -", "more than 67108864 bytes"),
+        ("get key --tls-ca /dev/zero", "larger than 4 MiB"),
+    ] {
+        let mut command = Command::new(binary());
+        command.args(["-u", &unused_address]).args(line.split(' '));
+        command.stdin(File::open("/dev/zero").expect("it exists"));
+        let Output { status, stderr, .. } = command.output().expect("it runs");
+        let text = String::from_utf8_lossy(&stderr);
+        assert!(!status.success() && text.contains(reason), "{line}: {text}");
+    }
 }
 
 /// A running playground. Dropping it stops the playground, which stops its children.
