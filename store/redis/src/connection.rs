@@ -294,7 +294,7 @@ impl<'a> Connection<'a> {
             is_revoked: false,
             is_flushed: true,
             ahead: ReadAhead::default(),
-            parser: RequestParser::default(),
+            parser: RequestParser::new(executor.shared.arguments_max),
             pipeline: Pipeline::default(),
             deferred: local_reads::DeferredReads::default(),
             timings: timings::Timings::default(),
@@ -391,6 +391,15 @@ impl<'a> Connection<'a> {
                 .overdraft
                 .lock()
                 .try_acquire(self.session.id, Instant::now())
+    }
+
+    /// Returns whether other connections exceed the server-wide limit by more than a large transaction.
+    /// Running commands and open transactions keep their memory after their turn, so pausing does not
+    /// bound it, and this connection's large command or transaction is refused instead.
+    fn is_crowded_out(&self) -> bool {
+        let margin = self.executor.shared.transaction_bytes_max;
+        self.memory
+            .is_overdrawn_by_others(self.charged_bytes, margin)
     }
 
     /// Returns whether the connection is blocked only by the server-wide memory limit. Closes it

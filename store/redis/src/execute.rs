@@ -40,9 +40,10 @@ use crate::cluster::functions::FunctionStore;
 use crate::cluster::scripts::ScriptStore;
 use crate::cluster::units::Sender;
 use crate::discovery::Discovery;
-use crate::limits::{CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
+use crate::limits::{BUDGET_BYTES_PER_ARGUMENT, CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
 use crate::plan::legacy::MultiMode;
 use crate::plan::{Mode, Shared};
+use crate::protocol::parser::ARGUMENTS_MAX;
 use crate::pubsub::Hub;
 use consumers::ConsumerQueues;
 use cursors::Cursors;
@@ -83,6 +84,8 @@ pub struct ServerParts {
     /// Limit on the total bytes held by all connections. Above it, reading pauses for all but the
     /// connections that hold very little.
     pub bytes_max: usize,
+    /// The memory budget of the whole store, which limits the number of a command's arguments.
+    pub budget_bytes: usize,
     /// The source of time and randomness.
     pub env: Arc<dyn Env>,
     /// The source of placement time and wall-clock time, for converting Unix times.
@@ -157,6 +160,7 @@ impl Executor {
             transaction_bytes_max: sender
                 .message_bytes_max()
                 .saturating_sub(MESSAGE_SLACK_BYTES),
+            arguments_max: (parts.budget_bytes / BUDGET_BYTES_PER_ARGUMENT).min(ARGUMENTS_MAX),
             ..Shared::default()
         });
         let scripts = ScriptStore::new(parts.client.clone());

@@ -20,6 +20,10 @@ pub(super) const CALLS_MAX: usize = 4_096;
 /// between stores. Further commands poll their keys.
 pub(super) const WAITS_MAX: usize = 2_048;
 
+/// The part of a store's memory budget for each argument that a command or a transaction may have. On its
+/// way through the port and the leader, an argument takes about a third of this.
+pub(super) const BUDGET_BYTES_PER_ARGUMENT: usize = 1_024;
+
 /// The part of a message that a transaction leaves for watched keys and grants.
 pub(super) const MESSAGE_SLACK_BYTES: usize = 1 << 20;
 

@@ -16,6 +16,7 @@ mod unauthenticated;
 mod certificate;
 #[path = "../../../store/redis/src/protocol/inline.rs"]
 mod inline;
+#[expect(dead_code, reason = "only a lack of memory abandons a command")]
 #[path = "../../../store/redis/src/protocol/parser.rs"]
 mod parser;
 

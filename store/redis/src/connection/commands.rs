@@ -12,6 +12,7 @@ use super::Connection;
 use crate::execute::access;
 use crate::limits::CONNECTION_BYTES_MAX;
 use crate::plan::{self, Action, Call, Mode, SUBSCRIBE, is_among, words_memory_bytes};
+use crate::protocol::parser::ProtocolError;
 
 /// The commands allowed before authentication.
 const ALLOWED_BEFORE_AUTH: [&str; 2] = ["quit", "reset"];
@@ -128,10 +129,19 @@ impl Connection<'_> {
         while self.reading && !self.is_paused() {
             match self.parser.next(&mut input) {
                 Ok(Some(words)) => self.on_words(words, input),
-                Ok(None) => break,
+                Ok(None) => {
+                    if self.parser.buffered_bytes() > CONNECTION_BYTES_MAX && self.is_crowded_out()
+                    {
+                        self.parser.abandon_command();
+                    }
+                    break;
+                }
                 Err(error) if error.is_recoverable() => {
                     self.session.abort_transaction();
-                    let refusal = Reply::error(error.to_string());
+                    let refusal = match error {
+                        ProtocolError::NoMemory => Reply::coded_error(format!("TRYAGAIN {error}")),
+                        _ => Reply::error(error.to_string()),
+                    };
                     self.pipeline.push_answer(refusal, None);
                 }
                 Err(error) => self.close_with_reply(Reply::error(error.to_string())),
@@ -156,9 +166,7 @@ impl Connection<'_> {
         }
         if self.session.backlog.is_some()
             && self.session.bytes() > CONNECTION_BYTES_MAX
-            && self
-                .memory
-                .is_overdrawn(self.session.shared.transaction_bytes_max)
+            && self.is_crowded_out()
             && !is_among(&words[0], &["exec", "discard", "reset", "quit"])
         {
             self.session.abort_transaction();

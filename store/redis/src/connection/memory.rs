@@ -38,13 +38,11 @@ impl MemoryBudget {
         self.bytes.load(Ordering::Relaxed) < self.bytes_max
     }
 
-    /// Returns whether the limit is exceeded by more than a large transaction needs. Open transactions keep
-    /// their memory after their turn, so pausing them would not bound it.
-    pub(super) fn is_overdrawn(&self, transaction_bytes_max: usize) -> bool {
-        self.bytes
-            .load(Ordering::Relaxed)
-            .saturating_sub(self.bytes_max)
-            > 3 * transaction_bytes_max
+    /// Returns whether the limit is exceeded by more than `margin`, without one connection's `own` bytes.
+    /// Large replies do not count, because they have their own limit.
+    pub(super) fn is_overdrawn_by_others(&self, own: usize, margin: usize) -> bool {
+        let total = self.bytes.load(Ordering::Relaxed);
+        total.saturating_sub(own + self.replies.used()) > self.bytes_max + margin
     }
 
     /// Adjusts the total for a connection whose memory usage changed from `before` to `now` bytes.

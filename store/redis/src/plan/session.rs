@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) is_cluster_mode: bool,
     /// Maximum encoded size of a transaction's commands.
     pub(crate) transaction_bytes_max: usize,
+    /// Maximum number of arguments in a command or a transaction, including the names.
+    pub(crate) arguments_max: usize,
 }
 
 /// The way in which a store executes commands. It only moves down this list.

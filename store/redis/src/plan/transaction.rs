@@ -23,14 +23,11 @@ use super::{
 pub(super) const UNQUEUED_COMMANDS: [&str; 6] =
     ["multi", "exec", "discard", "watch", "reset", "quit"];
 
-/// Maximum number of words in a transaction.
-const WORDS_MAX: usize = 2_000_000;
-
 /// The bytes that a word adds to an encoded call beside its own, at most.
 const WORD_COST_BYTES: usize = 5;
 
 /// Maximum memory of a connection's watched keys.
-const WATCHED_BYTES_MAX: usize = 8 << 20;
+const WATCHED_BYTES_MAX: usize = 12 << 20;
 
 /// The queued commands of an open transaction.
 #[derive(Debug)]
@@ -140,6 +137,7 @@ pub(super) fn queue_local(
 /// Adds a planned command to the open transaction.
 pub(super) fn queue(item: Item, words: &[Bytes], session: &mut Session) -> Plan {
     let bytes_max = session.shared.transaction_bytes_max;
+    let words_max = session.shared.arguments_max;
     if let Some(backlog) = &mut session.backlog
         && let Some(items) = &mut backlog.items
     {
@@ -154,11 +152,11 @@ pub(super) fn queue(item: Item, words: &[Bytes], session: &mut Session) -> Plan 
         backlog.encoded_bytes += encoded.sum::<usize>() + reply_bytes;
         backlog.bytes += words_memory_bytes(words) + reply_bytes;
         backlog.words += words.len();
-        if backlog.encoded_bytes > bytes_max || backlog.words > WORDS_MAX {
+        if backlog.encoded_bytes > bytes_max || backlog.words > words_max {
             backlog.mark_aborted();
             return Err(Reply::error(format!(
                 "the transaction is too long and is aborted: the limits are {bytes_max} bytes and \
-                 {WORDS_MAX} arguments"
+                 {words_max} arguments with this store's --memory"
             )));
         }
     }

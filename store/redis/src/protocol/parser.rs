@@ -21,8 +21,12 @@ use super::inline;
 /// Maximum length in bytes of a line: a length, a count or a whole inline request.
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum number of arguments in a command, including its name.
-pub(crate) const ARGUMENTS_MAX: usize = 1 << 20;
+/// Maximum number of arguments in a command or a transaction, including the names. Stores with little
+/// memory accept fewer.
+pub(crate) const ARGUMENTS_MAX: usize = 2_000_000;
+
+/// Maximum number of arguments that can be skipped. Announcing more is a protocol error.
+const SKIPPED_ARGUMENTS_MAX: usize = 1 << 28;
 
 /// Maximum length of an argument in bytes, equal to the maximum size of a value.
 pub(crate) const ARGUMENT_BYTES_MAX: usize = VALUE_BYTES_MAX;
@@ -31,11 +35,12 @@ pub(crate) const ARGUMENT_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// protocol error.
 const SKIPPED_BYTES_MAX: usize = 512 << 20;
 
-/// Maximum size of a command in bytes, including [`ARGUMENT_COST_BYTES`] per argument.
+/// Maximum total length of a command's arguments in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 << 20;
 
-/// Memory overhead of an argument.
-pub(crate) const ARGUMENT_COST_BYTES: usize = 64;
+/// The memory of an argument beside its bytes: its places in the parsed and in the planned command, and
+/// the reference count that they share.
+pub(crate) const ARGUMENT_COST_BYTES: usize = 96;
 
 /// Maximum number of argument slots reserved before the first argument arrives.
 const RESERVED_ARGUMENTS_MAX: usize = 8;
@@ -65,6 +70,14 @@ pub(crate) enum ProtocolError {
     /// The command exceeds [`COMMAND_BYTES_MAX`]. The connection stays open.
     #[error("the command takes more than {COMMAND_BYTES_MAX} bytes; send it in parts")]
     CommandTooLong,
+    /// The command has more arguments than the parser's limit. The connection stays open.
+    #[error(
+        "the command has {count} arguments, and this store's --memory allows {count_max}; send it in parts"
+    )]
+    TooManyArguments { count: usize, count_max: usize },
+    /// The command was [abandoned](RequestParser::abandon_command). The connection stays open.
+    #[error("the commands of all connections together take too much memory")]
+    NoMemory,
     /// An argument exceeds [`ARGUMENT_BYTES_MAX`]. The connection stays open.
     #[error("the value has {0} bytes, {ARGUMENT_BYTES_MAX} are allowed")]
     ArgumentTooLong(usize),
@@ -81,15 +94,20 @@ impl ProtocolError {
     pub(crate) fn is_recoverable(&self) -> bool {
         matches!(
             self,
-            ProtocolError::CommandTooLong | ProtocolError::ArgumentTooLong(_)
+            ProtocolError::CommandTooLong
+                | ProtocolError::TooManyArguments { .. }
+                | ProtocolError::NoMemory
+                | ProtocolError::ArgumentTooLong(_)
         )
     }
 }
 
 /// The parser state, including the partially received command.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RequestParser {
     state: State,
+    /// The number of arguments above which a command is skipped.
+    arguments_max: usize,
     /// The partially received line.
     line: Vec<u8>,
     /// The completed arguments.
@@ -98,16 +116,15 @@ pub(crate) struct RequestParser {
     name: Option<Bytes>,
     /// Total size of the completed arguments.
     finished: usize,
-    /// The size charged for the completed and current arguments; see [`COMMAND_BYTES_MAX`].
-    cost: usize,
+    /// The announced lengths of the completed and current arguments; see [`COMMAND_BYTES_MAX`].
+    announced: usize,
     /// The reason the current command is being skipped, if it is.
     refusal: Option<ProtocolError>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum State {
     /// Before the first byte of the connection.
-    #[default]
     Start,
     /// Before the first byte of a later command.
     Between,
@@ -150,7 +167,27 @@ enum State {
     Broken(ProtocolError),
 }
 
+impl Default for RequestParser {
+    fn default() -> RequestParser {
+        RequestParser::new(ARGUMENTS_MAX)
+    }
+}
+
 impl RequestParser {
+    /// Creates a parser that refuses commands with more than `arguments_max` arguments.
+    pub(crate) fn new(arguments_max: usize) -> RequestParser {
+        RequestParser {
+            state: State::Start,
+            arguments_max,
+            line: Vec::new(),
+            arguments: Vec::new(),
+            name: None,
+            finished: 0,
+            announced: 0,
+            refusal: None,
+        }
+    }
+
     /// Consumes bytes from the front of `input` until a command is complete, and returns its
     /// arguments (at least one). Returns `None` if all input was consumed and more is needed. After
     /// an error that is not [passed](ProtocolError::is_recoverable), every call returns the same error.
@@ -159,7 +196,7 @@ impl RequestParser {
             match self.step(input) {
                 Ok(None) => {}
                 Ok(Some(command)) => {
-                    (self.cost, self.finished) = (0, 0);
+                    (self.announced, self.finished) = (0, 0);
                     return Ok(Some(command));
                 }
                 Err(error) => {
@@ -170,7 +207,7 @@ impl RequestParser {
                     };
                     *self = RequestParser {
                         state,
-                        ..RequestParser::default()
+                        ..RequestParser::new(self.arguments_max)
                     };
                     return Err(error);
                 }
@@ -189,14 +226,31 @@ impl RequestParser {
         }
     }
 
-    /// Returns the memory held for the incomplete command.
+    /// Frees the incomplete command. Its remainder is skipped, and it is then refused.
+    pub(crate) fn abandon_command(&mut self) {
+        match &self.state {
+            State::Argument { left, data, length } => {
+                self.state = State::Skipping {
+                    left: *left,
+                    bytes: length - data.len(),
+                };
+            }
+            State::Length { .. } | State::Skipping { .. } | State::End { .. } => {}
+            _ => return,
+        }
+        (self.arguments, self.finished) = (Vec::new(), 0);
+        self.refusal.get_or_insert(ProtocolError::NoMemory);
+    }
+
+    /// Returns the memory of the incomplete command, with what its arguments will need once it is planned.
     pub(crate) fn buffered_bytes(&self) -> usize {
         let in_progress = match &self.state {
             State::Argument { data, .. } => data.capacity(),
             _ => 0,
         };
         let list = self.arguments.capacity() * size_of::<Bytes>();
-        self.finished + in_progress + self.line.capacity() + list
+        let overhead = list.max(self.arguments.len() * ARGUMENT_COST_BYTES);
+        self.finished + in_progress + self.line.capacity() + overhead
     }
 
     fn step(&mut self, input: &mut &[u8]) -> Result<Option<Vec<Bytes>>, ProtocolError> {
@@ -285,8 +339,12 @@ impl RequestParser {
     fn on_count(&mut self, line: &[u8]) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let count = number::parse(line).ok_or(ProtocolError::Count)?;
         let count = usize::try_from(count).unwrap_or(0);
-        if count > ARGUMENTS_MAX {
+        if count > SKIPPED_ARGUMENTS_MAX {
             return Err(ProtocolError::Count);
+        }
+        if count > self.arguments_max {
+            let count_max = self.arguments_max;
+            self.refusal = Some(ProtocolError::TooManyArguments { count, count_max });
         }
         self.state = match count {
             // An empty array is ignored, as in Redis.
@@ -313,9 +371,12 @@ impl RequestParser {
         let length = length
             .filter(|length| *length <= SKIPPED_BYTES_MAX)
             .ok_or(ProtocolError::Length)?;
-        self.cost = self.cost.saturating_add(length + ARGUMENT_COST_BYTES);
+        self.announced = self.announced.saturating_add(length);
         if self.refusal.is_none() {
-            self.refusal = match (length > ARGUMENT_BYTES_MAX, self.cost > COMMAND_BYTES_MAX) {
+            self.refusal = match (
+                length > ARGUMENT_BYTES_MAX,
+                self.announced > COMMAND_BYTES_MAX,
+            ) {
                 (true, _) => Some(ProtocolError::ArgumentTooLong(length)),
                 (false, true) => Some(ProtocolError::CommandTooLong),
                 (false, false) => None,

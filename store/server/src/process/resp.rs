@@ -112,6 +112,7 @@ impl RespHost<'_> {
             store: identity.member_id,
             cluster: identity.cluster_id,
             bytes_max,
+            budget_bytes: usize::try_from(shares.budget).unwrap_or(usize::MAX),
             env: Arc::clone(self.env),
             memory: memory.clone(),
             expired_keys: self.expiry.dropped.clone(),

@@ -139,13 +139,16 @@ impl Sender {
         is_short: bool,
         patience: Duration,
     ) -> Result<Response, SendError> {
-        let request = call.encode();
-        if request.len() > self.message_bytes_max {
+        // The encoding is a copy, so a call whose words alone are too long is refused before that.
+        let words = call.units.iter().flat_map(|unit| &unit.commands).flatten();
+        let may_fit = words.map(Bytes::len).sum::<usize>() <= self.message_bytes_max;
+        let request = may_fit.then(|| call.encode());
+        let Some(request) = request.filter(|it| it.len() <= self.message_bytes_max) else {
             return Err(SendError::Refused(format!(
                 "the command or transaction takes more than {} bytes; send it in parts",
                 self.message_bytes_max
             )));
-        }
+        };
         let access = if call.may_write() {
             Access::Write
         } else {

@@ -11,6 +11,7 @@ use crate::plan::{
 fn session() -> Session {
     let shared = Shared {
         transaction_bytes_max: 100,
+        arguments_max: 100,
         ..Shared::default()
     };
     Session {

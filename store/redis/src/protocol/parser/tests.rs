@@ -98,7 +98,7 @@ fn a_command_name_buffer_is_reused_only_for_the_same_name() {
 fn protocol_error_messages_match_redis() {
     for (bytes, text) in [
         (&b"*x\r\n"[..], "invalid multibulk length"),
-        (b"*1048577\r\n", "invalid multibulk length"),
+        (b"*268435457\r\n", "invalid multibulk length"),
         (b"*99999999999999999999\r\n", "invalid multibulk length"),
         (b"*1\r\n$1073741824\r\n", "invalid bulk length"),
         (b"*1\r\n$-1\r\n", "invalid bulk length"),
@@ -137,7 +137,7 @@ fn the_command_size_limit_applies_to_declared_lengths() {
     let value = vec![b'v'; ARGUMENT_BYTES_MAX];
     let header = format!("${}\r\n", value.len());
     let feed = |parser: &mut RequestParser, mut bytes: &[u8]| parser.next(&mut bytes);
-    assert_eq!(feed(&mut parser, b"*9\r\n"), Ok(None));
+    assert_eq!(feed(&mut parser, b"*10\r\n$1\r\nx\r\n"), Ok(None));
     for _ in 0..3 {
         assert_eq!(feed(&mut parser, header.as_bytes()), Ok(None));
         assert_eq!(feed(&mut parser, &value), Ok(None));
@@ -167,6 +167,41 @@ fn an_oversized_argument_is_skipped() {
     assert_eq!(refused, Err(ProtocolError::ArgumentTooLong(length)));
     let next = parser.next(&mut input);
     assert_eq!(next, Ok(Some(vec![Bytes::from_static(b"PING")])));
+}
+
+#[test]
+fn a_command_with_too_many_arguments_is_skipped_without_being_held() {
+    let mut parser = RequestParser::new(100);
+    for _ in 0..2 {
+        let bytes = encode(&vec![b"key".to_vec(); 101]);
+        let (mut most, mut end) = bytes.split_at(bytes.len() - 1);
+        assert_eq!(parser.next(&mut most), Ok(None));
+        assert_eq!(parser.buffered_bytes(), 0);
+        let (count, count_max) = (101, 100);
+        let refusal = ProtocolError::TooManyArguments { count, count_max };
+        assert_eq!(parser.next(&mut end), Err(refusal));
+    }
+    let bytes = encode(&vec![b"key".to_vec(); 100]);
+    let (mut most, mut end) = bytes.split_at(bytes.len() - 1);
+    assert_eq!(parser.next(&mut most), Ok(None));
+    assert!(parser.buffered_bytes() >= 100 * ARGUMENT_COST_BYTES);
+    let command = parser.next(&mut end).expect("it is within the limit");
+    assert_eq!(command.map(|it| it.len()), Some(100));
+}
+
+#[test]
+fn a_command_that_is_abandoned_at_any_byte_is_refused_and_the_next_is_parsed() {
+    let bytes = encode(&[b"SET".to_vec(), Vec::new(), b"value".to_vec()]);
+    for at in "*3\r\n".len()..bytes.len() {
+        let (mut parser, (mut first, mut rest)) = (RequestParser::default(), bytes.split_at(at));
+        assert_eq!(parser.next(&mut first), Ok(None));
+        parser.abandon_command();
+        assert!(parser.arguments.is_empty());
+        assert_eq!(parser.next(&mut rest), Err(ProtocolError::NoMemory), "{at}");
+        assert!(rest.is_empty());
+        let next = parser.next(&mut &b"PING\r\n"[..]);
+        assert_eq!(next, Ok(Some(vec![Bytes::from_static(b"PING")])));
+    }
 }
 
 #[test]
