@@ -41,6 +41,7 @@ use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Grants;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::clients::{Client, Endpoints};
@@ -133,6 +134,10 @@ async fn exchange<'a>(
         connection.advance(calls);
         for _ in 0..std::mem::take(&mut connection.reads_at_once) / READS_PER_BUDGET_UNIT {
             consume_budget().await;
+        }
+        connection.yield_at = None;
+        if std::mem::take(&mut connection.must_yield) {
+            yield_now().await;
         }
         if connection.is_finished() {
             break;
@@ -252,6 +257,10 @@ struct Connection<'a> {
     is_redirecting: bool,
     /// Number of reads answered at once that are not yet charged to the task's budget.
     reads_at_once: usize,
+    /// The time from which planning must yield, if a command was planned since the task last waited.
+    yield_at: Option<Instant>,
+    /// Whether that time has passed. No command is parsed until the task has yielded.
+    must_yield: bool,
     /// The number of bytes charged to this connection in the server's total.
     charged_bytes: usize,
     /// The time at which the connection began waiting for other connections to free memory.
@@ -304,6 +313,8 @@ impl<'a> Connection<'a> {
             reading: true,
             is_redirecting: false,
             reads_at_once: 0,
+            yield_at: None,
+            must_yield: false,
             charged_bytes: 0,
             waits_since: None,
         }
@@ -377,7 +388,12 @@ impl<'a> Connection<'a> {
         self.reading
             && !self.is_paused()
             && self.pipeline.len() < COMMANDS_PER_CONNECTION_MAX
-            && self.pipeline.bytes() + self.out.len() < CONNECTION_BYTES_MAX
+            && !self.is_saturated()
+    }
+
+    /// Returns whether the commands so far have used up the connection's memory or its turn.
+    fn is_saturated(&self) -> bool {
+        self.must_yield || self.pipeline.bytes() + self.out.len() >= CONNECTION_BYTES_MAX
     }
 
     /// Returns whether the server-wide memory limit lets this connection continue. It does if the

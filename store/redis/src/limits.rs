@@ -35,6 +35,9 @@ pub(super) const VERSION_WAIT_MAX: Duration = Duration::from_secs(5);
 /// command or reply may exceed the limit.
 pub(super) const CONNECTION_BYTES_MAX: usize = 1 << 20;
 
+/// Time after which a connection stops planning commands, and lets the other tasks of its thread run.
+pub(super) const PLANNING_TIME_MAX: Duration = Duration::from_millis(5);
+
 /// Time for which a connection's writes must be blocked before its commands are read ahead. Many
 /// clients write a whole pipeline before they read a reply.
 pub(super) const READ_AHEAD_AFTER: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::execute::access;
-use crate::limits::CONNECTION_BYTES_MAX;
+use crate::limits::{CONNECTION_BYTES_MAX, PLANNING_TIME_MAX};
 use crate::plan::{self, Action, Call, Mode, SUBSCRIBE, is_among, words_memory_bytes};
 use crate::protocol::parser::ProtocolError;
 
@@ -127,6 +127,15 @@ impl Connection<'_> {
 
     fn parse_input(&mut self, mut input: &[u8]) {
         while self.reading && !self.is_paused() {
+            // One read can hold thousands of commands, each with a large or a slow reply.
+            if !input.is_empty() && self.is_saturated() {
+                self.ahead.put_back(input);
+                // These bytes are counted again when they are parsed.
+                self.unauthenticated_bytes = self
+                    .unauthenticated_bytes
+                    .map(|it| it.saturating_sub(input.len()));
+                break;
+            }
             match self.parser.next(&mut input) {
                 Ok(Some(words)) => self.on_words(words, input),
                 Ok(None) => {
@@ -183,6 +192,10 @@ impl Connection<'_> {
         self.executor
             .show(words, self.client, self.session.database);
         let started = Instant::now();
+        self.must_yield = started
+            > *self
+                .yield_at
+                .get_or_insert_with(|| started + PLANNING_TIME_MAX);
         let (name, action) = plan::plan(words, &mut self.session);
         self.last_command = Some(name);
         self.track_reads(name, &action);

@@ -44,6 +44,11 @@ impl ReadAhead {
         self.chunks.len() * READ_BUFFER_BYTES
     }
 
+    /// Puts the unparsed rest of a read before the buffered input.
+    pub(super) fn put_back(&mut self, rest: &[u8]) {
+        self.chunks.push_front(rest.to_vec());
+    }
+
     fn push(&mut self, mut input: &[u8]) {
         if let Some(last) = self.chunks.back_mut() {
             let fitting;
