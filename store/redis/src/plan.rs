@@ -14,6 +14,7 @@ mod session;
 mod direct;
 mod missing;
 mod modules;
+mod patterns;
 mod planners;
 
 mod acl;
@@ -237,10 +238,7 @@ impl<'a> Arguments<'a> {
 
     /// Returns the subcommand in lowercase.
     fn subcommand(&self) -> String {
-        self.words[0]
-            .to_ascii_lowercase()
-            .escape_ascii()
-            .to_string()
+        keyword(&self.words[0])
     }
 
     /// Returns the error for a wrong number of arguments to a subcommand.
@@ -328,6 +326,12 @@ fn upgrade_hint(version: u32) -> String {
         "cluster version {version}: once all processes have the new release, run \
          `tinykv-ctl config set cluster_version {version}`"
     )
+}
+
+/// Returns the beginning of a word in lowercase, for comparison with keywords. All of those are shorter.
+fn keyword(word: &[u8]) -> String {
+    let beginning = &word[..word.len().min(EXCERPT_BYTES_MAX)];
+    beginning.to_ascii_lowercase().escape_ascii().to_string()
 }
 
 /// Returns a printable prefix of a word, for use in error messages.

@@ -11,8 +11,11 @@ use tinykv_types::glob;
 
 use crate::cluster::units::SendError;
 
-/// Maximum number of steps for matching a pattern against one key.
+/// Maximum number of steps that a search may have in reserve, and so may spend on one key.
 const MATCH_STEPS_MAX: u64 = 64 << 20;
+
+/// The steps that each byte of a key adds to the reserve. Ordinary patterns need fewer.
+const MATCH_STEPS_PER_BYTE: u64 = 256;
 
 /// Number of steps for one key after which other tasks get a turn.
 const YIELD_STEPS: u64 = 16 << 10;
@@ -99,10 +102,10 @@ impl Keyspace {
         bytes_max: usize,
     ) -> Result<Option<Vec<Bytes>>, SendError> {
         let mut keys = self.scan(client, self.range(pattern), Direction::Forward, None);
-        let (mut names, mut bytes) = (Vec::new(), 0);
+        let (mut matcher, mut names, mut bytes) = (Matcher::new(pattern), Vec::new(), 0);
         while let Some(key) = keys.next().await? {
             let name = self.name(&key);
-            if matches(pattern, &name).await? {
+            if matcher.matches(&name).await? {
                 bytes += name.len() + KEY_COST_BYTES;
                 // A slice would keep its whole page in memory.
                 names.push(Bytes::copy_from_slice(&name));
@@ -204,18 +207,37 @@ impl Keyspace {
     }
 }
 
-/// Returns whether a name matches a pattern. Refuses a match that would occupy the thread for long.
-pub(crate) async fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, SendError> {
-    let mut steps = MATCH_STEPS_MAX;
-    let matches = glob::matches_within(pattern, name, &mut steps);
-    if MATCH_STEPS_MAX - steps > YIELD_STEPS {
-        tokio::task::yield_now().await;
+/// Matches one pattern against the keys of a search, in time proportional to their size.
+pub(crate) struct Matcher<'a> {
+    pattern: &'a [u8],
+    /// The steps in reserve.
+    steps: u64,
+}
+
+impl Matcher<'_> {
+    pub(crate) fn new(pattern: &[u8]) -> Matcher<'_> {
+        Matcher {
+            pattern,
+            steps: MATCH_STEPS_MAX,
+        }
     }
-    matches.ok_or_else(|| {
-        SendError::Refused(format!(
-            "the pattern needs more than {MATCH_STEPS_MAX} steps for one key"
-        ))
-    })
+
+    /// Returns whether a name matches. Refuses a pattern that has used up the reserve.
+    pub(crate) async fn matches(&mut self, name: &[u8]) -> Result<bool, SendError> {
+        let earned = MATCH_STEPS_PER_BYTE * name.len() as u64;
+        let before = (self.steps + earned).min(MATCH_STEPS_MAX);
+        self.steps = before;
+        let matches = glob::matches_within(self.pattern, name, &mut self.steps);
+        if before - self.steps > YIELD_STEPS {
+            tokio::task::yield_now().await;
+        }
+        matches.ok_or_else(|| {
+            SendError::Refused(format!(
+                "the pattern needs too many steps: the limit is {MATCH_STEPS_MAX}, and \
+                 {MATCH_STEPS_PER_BYTE} more for each byte of the keys"
+            ))
+        })
+    }
 }
 
 /// Returns a key above `lowest` and not above `highest`, which must be the greater.
@@ -243,6 +265,21 @@ mod tests {
             let keys = Vec::from_iter(keys);
             let middle = middle_key(&keys[0], &keys[1]);
             prop_assert!(keys[0] < middle && middle <= keys[1]);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_steps_of_a_search_are_limited_over_all_its_keys() {
+        // The class is examined once for each byte of a key.
+        for (class_bytes, is_served) in [(200, true), (300, false)] {
+            let pattern = format!("*[{}]", "~".repeat(class_bytes));
+            let mut matcher = Matcher::new(pattern.as_bytes());
+            matcher.steps = 10_000;
+            let mut served = 0;
+            while served < 100 && matcher.matches(b"some:key:1").await.is_ok() {
+                served += 1;
+            }
+            assert_eq!(served == 100, is_served, "{class_bytes}: {served}");
         }
     }
 

@@ -17,7 +17,7 @@ use tinykv_keys::Database;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::Unit;
 
-use crate::cluster::keyspace::{Keyspace, matches};
+use crate::cluster::keyspace::{Keyspace, Matcher};
 use crate::cluster::refusal::{Outcome, error_reply};
 use crate::cluster::{internal, refusal};
 use crate::execute::Executor;
@@ -77,10 +77,11 @@ pub(super) async fn read_page(executor: &Executor, wanted: Page) -> Outcome {
         }
         bytes += key.len();
     }
-    let mut found = Vec::new();
+    let (mut matcher, mut found) = (Matcher::new(&pattern), Vec::new());
     for key in keys {
         let name = keyspace.name(&key);
-        if matches(&pattern, &name)
+        if matcher
+            .matches(&name)
             .await
             .map_err(refusal::from_unit_error)?
         {

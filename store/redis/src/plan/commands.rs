@@ -4,9 +4,10 @@ pub(super) mod details;
 
 use bytes::Bytes;
 use tinykv_types::commands::{self, Spec};
-use tinykv_types::{glob, number};
+use tinykv_types::number;
 
-use super::{Action, Arguments, Mode, Plan, Reply, Session, help, legacy, syntax_error};
+use super::patterns::NamePatterns;
+use super::{Action, Arguments, Mode, Plan, Reply, Session, help, keyword, legacy, syntax_error};
 use details::{command_info, is_in_category, key_flags};
 
 /// Returns the commands that a store serves in a mode.
@@ -83,15 +84,18 @@ fn filter_names(
     kind: &[u8],
     value: &[u8],
 ) -> Result<Vec<&'static str>, Reply> {
-    let value = value.to_ascii_lowercase();
-    let chosen: &dyn Fn(&Spec) -> bool = match &kind.to_ascii_lowercase()[..] {
-        b"module" => &|_| false,
-        b"aclcat" => &|spec| is_in_category(spec, &String::from_utf8_lossy(&value)),
-        b"pattern" => &|spec| glob::matches(&value, spec.name.as_bytes()),
-        _ => return Err(syntax_error()),
-    };
-    let chosen = all.filter(|spec| chosen(spec));
-    Ok(chosen.map(|spec| spec.name).collect())
+    let (kind, category) = (keyword(kind), keyword(value));
+    let (mut pattern, mut names) = (NamePatterns::new(&[value]), Vec::new());
+    for spec in all {
+        let is_chosen = match kind.as_str() {
+            "module" => false,
+            "aclcat" => is_in_category(spec, &category),
+            "pattern" => pattern.matches(spec.name)?,
+            _ => return Err(syntax_error()),
+        };
+        names.extend(is_chosen.then_some(spec.name));
+    }
+    Ok(names)
 }
 
 /// Returns the first key of a complete command, if it has any.

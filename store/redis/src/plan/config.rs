@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use tinykv_keys::Database;
 use tinykv_keys::cluster_version::UNITS_FROM;
-use tinykv_types::glob;
 
+use super::patterns::NamePatterns;
 use super::{Action, Arguments, Call, Mode, Plan, Reply, Session, is_among};
 use crate::clients::{Query, Verb};
 use crate::limits::CONNECTIONS_MAX;
@@ -17,7 +17,7 @@ pub(crate) const SLOW_LOG_CAPACITY: &str = "slowlog-max-len";
 pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("get", []) => Err(arguments.wrong_subcommand_arity()),
-        ("get", patterns) => Ok(get(patterns, session)),
+        ("get", patterns) => get(patterns, session),
         ("set", [name]) if is_among(name, &[SETTING]) => Err(arguments.wrong_subcommand_arity()),
         ("set", [name, value]) if is_among(name, &[SETTING]) => match session.mode {
             Mode::Legacy => Err(Reply::error(format!(
@@ -63,27 +63,22 @@ fn is_about_eviction(name: &Bytes) -> bool {
     name.starts_with(b"maxmemory") || name.starts_with(b"lfu-")
 }
 
-fn get(patterns: &[Bytes], session: &Session) -> Action {
+fn get(patterns: &[Bytes], session: &Session) -> Plan {
     let (mode, log) = (session.mode, &session.shared.clients.slow_log);
     let of_log = [
         (SLOW_LOG_THRESHOLD, log.threshold_us().to_string()),
         (SLOW_LOG_CAPACITY, log.capacity().to_string()),
     ];
-    let is_wanted = |name: &str| {
-        let mut patterns = patterns.iter();
-        patterns.any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-    };
-    let settings = settings(mode)
-        .into_iter()
-        .chain(of_log)
-        .filter(|(name, _)| is_wanted(name));
-    let settings = settings
-        .map(|(name, value)| (name, Reply::text(value)))
-        .collect();
-    if mode != Mode::Legacy && is_wanted(SETTING) {
-        Action::Call(Call::Config(ConfigCall::Get(settings)))
+    let (mut patterns, mut wanted) = (NamePatterns::new(patterns), Vec::new());
+    for (name, value) in settings(mode).into_iter().chain(of_log) {
+        if patterns.matches(name)? {
+            wanted.push((name, Reply::text(value)));
+        }
+    }
+    if mode != Mode::Legacy && wanted.iter().any(|(name, _)| *name == SETTING) {
+        Ok(Action::Call(Call::Config(ConfigCall::Get(wanted))))
     } else {
-        Action::Answer(Reply::record(settings))
+        Ok(Action::Answer(Reply::record(wanted)))
     }
 }
 
