@@ -57,6 +57,13 @@ const UNKNOWN: &str = "unknown";
 /// Maximum length in bytes of the text that an error echoes from a command.
 const EXCERPT_BYTES_MAX: usize = 128;
 
+/// Maximum number of arguments of a command that may block. It holds them for as long as it waits, and
+/// a leader polls its keys.
+const BLOCKING_ARGUMENTS_MAX: usize = 16_384;
+
+/// Maximum total length of those arguments. Every attempt and every wait makes several copies of them.
+const BLOCKING_BYTES_MAX: usize = 2 << 20;
+
 /// A command's action, or its error.
 type Plan = Result<Action, Reply>;
 
@@ -189,6 +196,16 @@ fn submit(command: Result<Command, Reply>, words: &[Bytes], session: &mut Sessio
             && (spec.group != "stream" || words.iter().any(|word| is_among(word, &["block"])))
     });
     let job = if may_block {
+        check_count(
+            "arguments of a blocking command",
+            words,
+            BLOCKING_ARGUMENTS_MAX,
+        )?;
+        if words.iter().map(Bytes::len).sum::<usize>() > BLOCKING_BYTES_MAX {
+            return Err(Reply::error(format!(
+                "a blocking command has at most {BLOCKING_BYTES_MAX} bytes"
+            )));
+        }
         Job::Blocking(command?)
     } else {
         Job::Command(command?)
@@ -271,6 +288,17 @@ fn checked_key(word: &Bytes) -> Result<Bytes, Reply> {
         ))),
         Err(error) => Err(Reply::error(error.to_string())),
     }
+}
+
+/// Refuses a list of more than `count_max` words, which are described as `what`.
+fn check_count(what: &str, words: &[Bytes], count_max: usize) -> Result<(), Reply> {
+    if words.len() > count_max {
+        let count = words.len();
+        return Err(Reply::error(format!(
+            "too many {what}: there are {count}, and {count_max} are allowed"
+        )));
+    }
+    Ok(())
 }
 
 /// Parses an argument as an integer.

@@ -62,8 +62,8 @@ impl Filter {
                     }
                     (b"type", b"master" | b"replica" | b"slave") => Condition::Never,
                     (b"type", _) => {
-                        let kind = value.escape_ascii().to_string();
-                        return Err(Reply::error(format!("Unknown client type '{kind:.128}'")));
+                        let kind = value[..value.len().min(128)].escape_ascii();
+                        return Err(Reply::error(format!("Unknown client type '{kind}'")));
                     }
                     (b"skipme", choice @ (b"yes" | b"no")) => {
                         filter.skips_caller = Some(choice == b"yes");

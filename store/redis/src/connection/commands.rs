@@ -225,7 +225,10 @@ impl Connection<'_> {
             }
             Action::Subscribe(kind, names) => self.subscribe(name, kind, &names),
             Action::Unsubscribe(kind, names) => {
-                self.subscriber.unsubscribe(kind, &names);
+                if let Err(refusal) = self.subscriber.unsubscribe(kind, &names) {
+                    self.pipeline
+                        .push_answer(Reply::error(refusal.to_string()), None);
+                }
                 self.update_client_info();
             }
             Action::Quit(reply) => self.close_with_reply(reply),

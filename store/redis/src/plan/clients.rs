@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::connection::{checked_name, plan_reply};
+use super::connection::{check_name_length, checked_name, plan_reply};
 use super::{
     Action, Arguments, Call, Plan, Reply, Session, help, is_among, syntax_error, tracking,
 };
@@ -29,6 +29,8 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             plan_reply(Reply::OK)
         }
         ("setinfo", [field, value]) => {
+            check_name_length(field)?;
+            check_name_length(value)?;
             let at = ["lib-name", "lib-ver"]
                 .iter()
                 .position(|it| is_among(field, &[it]));

@@ -7,8 +7,13 @@ use tinykv_types::commands::{self, Spec};
 use tinykv_types::number;
 
 use super::patterns::NamePatterns;
-use super::{Action, Arguments, Mode, Plan, Reply, Session, help, keyword, legacy, syntax_error};
+use super::{
+    Action, Arguments, Mode, Plan, Reply, Session, check_count, help, keyword, legacy, syntax_error,
+};
 use details::{command_info, is_in_category, key_flags};
+
+/// Maximum number of names in `COMMAND INFO` and `COMMAND DOCS`. An entry takes kilobytes.
+const NAMES_MAX: usize = 1_024;
 
 /// Returns the commands that a store serves in a mode.
 pub(super) fn all(mode: Mode) -> impl Iterator<Item = &'static Spec> {
@@ -31,11 +36,13 @@ pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan 
         ("list", _) => Err(syntax_error()),
         ("info", []) => plan_reply(Reply::Array(all().map(command_info).collect())),
         ("info", _) => {
+            check_count("command names", names, NAMES_MAX)?;
             let found = named.map(|spec| spec.map_or(Reply::NullArray, command_info));
             plan_reply(Reply::Array(found.collect()))
         }
         ("docs", []) => plan_reply(docs(all())),
         ("docs", _) => {
+            check_count("command names", names, NAMES_MAX)?;
             let mut found: Vec<&Spec> = named.flatten().collect();
             found.sort_by_key(|spec| spec.name);
             found.dedup_by_key(|spec| spec.name);

@@ -140,13 +140,19 @@ pub(super) fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
             "Client names cannot contain spaces, newlines or special characters.",
         ));
     }
+    check_name_length(name)?;
+    Ok(name.clone())
+}
+
+/// Refuses a name of a connection or of its library that is too long.
+pub(super) fn check_name_length(name: &[u8]) -> Result<(), Reply> {
     if name.len() > NAME_BYTES_MAX {
         return Err(Reply::error(format!(
             "the name has {} bytes, {NAME_BYTES_MAX} are allowed",
             name.len()
         )));
     }
-    Ok(name.clone())
+    Ok(())
 }
 
 pub(super) fn plan_reply(reply: Reply) -> Plan {

@@ -5,9 +5,13 @@ use tinykv_types::functions::{Usage, usage};
 use tinykv_types::script::ScriptId;
 
 use super::{
-    Action, Arguments, Call, Command, Plan, Reply, Session, help, is_among, parse_integer,
+    Action, Arguments, Call, Command, Plan, Reply, Session, check_count, help, is_among,
+    parse_integer,
 };
 use crate::cluster::scripts::{ScriptCall, no_script};
+
+/// Maximum number of digests in `SCRIPT EXISTS`, which reads a record for each. The cluster stores no more.
+const DIGESTS_MAX: usize = 4_096;
 
 /// Plans any of the four commands that run a script. Leaders receive only the script's digest.
 pub(super) fn eval(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
@@ -62,6 +66,7 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             ScriptCall::Load(text.clone(), session.script_removal)
         }
         ("exists", ids @ [_, ..]) => {
+            check_count("digests", ids, DIGESTS_MAX)?;
             ScriptCall::Exists(ids.iter().map(|id| ScriptId::parse(id)).collect())
         }
         ("flush", []) => ScriptCall::Flush,

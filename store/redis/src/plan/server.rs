@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_process::program;
 
-use super::{Action, Arguments, Call, Plan, Reply, Session};
+use super::{Action, Arguments, Call, Plan, Reply, Session, keyword};
 use crate::discovery::{Query, SentinelQuery};
 use crate::limits::CONNECTIONS_MAX;
 use crate::plan::legacy::MultiMode;
@@ -68,8 +68,7 @@ pub(super) fn wait(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 pub(super) fn info(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let names = arguments.words.iter();
-    let names = names.map(|it| it.to_ascii_lowercase().escape_ascii().to_string());
+    let names = arguments.words.iter().map(|it| keyword(it));
     Ok(Action::Info(Sections {
         names: names.collect(),
         mode: mode_name(session),

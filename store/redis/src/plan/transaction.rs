@@ -23,6 +23,9 @@ use super::{
 pub(super) const UNQUEUED_COMMANDS: [&str; 6] =
     ["multi", "exec", "discard", "watch", "reset", "quit"];
 
+/// Maximum number of a transaction's commands that make calls of their own, outside its unit's budget.
+const CALLS_MAX: usize = 1_024;
+
 /// The bytes that a word adds to an encoded call beside its own, at most.
 const WORD_COST_BYTES: usize = 5;
 
@@ -42,6 +45,8 @@ pub(crate) struct MultiQueue {
     bytes: usize,
     encoded_bytes: usize,
     words: usize,
+    /// The number of commands that count toward [`CALLS_MAX`].
+    calls: usize,
 }
 
 /// The state of keys at the time they were watched. Shared by the connection and its in-flight calls.
@@ -104,6 +109,15 @@ pub(super) fn queue_local(
         session.abort_transaction();
         return Err(Reply::error("Command not allowed inside a transaction"));
     }
+    // A transaction that is too long never runs, so building further replies would be wasted work.
+    let bytes_max = session.shared.transaction_bytes_max;
+    if session
+        .backlog
+        .as_ref()
+        .is_some_and(|it| it.encoded_bytes > bytes_max)
+    {
+        return Ok(Action::Answer(Reply::simple("QUEUED")));
+    }
     let command = Command::new(words.to_vec(), session.database);
     let planned = match spec.name {
         "publish" | "spublish" => return queue(Item::Command(command), words, session),
@@ -147,6 +161,7 @@ pub(super) fn queue(item: Item, words: &[Bytes], session: &mut Session) -> Plan 
             Item::Action(action) if let Action::Answer(reply) = &**action => reply.size(),
             Item::Action(_) => size_of::<Action>(),
         };
+        backlog.calls += usize::from(item.call().is_some());
         items.push(item);
         let encoded = words.iter().map(|word| word.len() + WORD_COST_BYTES);
         backlog.encoded_bytes += encoded.sum::<usize>() + reply_bytes;
@@ -157,6 +172,13 @@ pub(super) fn queue(item: Item, words: &[Bytes], session: &mut Session) -> Plan 
             return Err(Reply::error(format!(
                 "the transaction is too long and is aborted: the limits are {bytes_max} bytes and \
                  {words_max} arguments with this store's --memory"
+            )));
+        }
+        if backlog.calls > CALLS_MAX {
+            backlog.mark_aborted();
+            return Err(Reply::error(format!(
+                "the transaction is aborted: it may have {CALLS_MAX} commands that search, flush or \
+                 ask other stores"
             )));
         }
     }
@@ -178,6 +200,7 @@ pub(super) fn multi(_: &Arguments<'_>, session: &mut Session) -> Plan {
         bytes: 0,
         encoded_bytes: 0,
         words: 0,
+        calls: 0,
     });
     Ok(Action::Answer(Reply::OK))
 }

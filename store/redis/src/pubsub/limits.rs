@@ -73,6 +73,9 @@ pub enum Refusal {
     /// The store's subscriptions would take more than this many bytes.
     #[error("the subscriptions of this store take at most {0} bytes")]
     Memory(usize),
+    /// A command's confirmations would take more than this many bytes, and so close the subscriber.
+    #[error("the confirmations of one command take at most {0} bytes; send it in parts")]
+    Confirmations(usize),
     /// A listing is too large or too slow.
     #[error(
         "a store lists at most {LISTING_BYTES_MAX} bytes of names, and matches them in at most \

@@ -74,8 +74,15 @@ impl Subscriber {
 
     /// Ends the subscriptions to the names, or all of this kind if `names` is empty, and queues the
     /// confirmations.
-    pub fn unsubscribe(&mut self, kind: Kind, names: &[Bytes]) {
-        self.update(|all, id| all.unsubscribe(id, kind, names));
+    ///
+    /// # Errors
+    /// The confirmations are too large. No subscription is ended then.
+    pub fn unsubscribe(&mut self, kind: Kind, names: &[Bytes]) -> Result<(), Refusal> {
+        self.update(|all, id| {
+            all.check_confirmations(names)?;
+            all.unsubscribe(id, kind, names);
+            Ok(())
+        })
     }
 
     /// Ends all subscriptions without confirmations, and drops the unread messages.

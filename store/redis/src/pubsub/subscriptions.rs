@@ -18,6 +18,9 @@ use super::mailbox::{CloseReason, Mailbox, Push};
 /// The memory of a subscription apart from its name.
 const SUBSCRIPTION_COST_BYTES: usize = 256;
 
+/// The memory of an unread confirmation apart from its name, at most.
+const CONFIRMATION_COST_BYTES: usize = 160;
+
 /// Identifies a connection that has used a subscription command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SubscriberId(u64);
@@ -259,6 +262,19 @@ impl Subscriptions {
         std::mem::take(&mut self.woken)
     }
 
+    /// Refuses names whose confirmations exceed the limit for unread pushes by themselves.
+    pub(super) fn check_confirmations(&self, names: &[Bytes]) -> Result<(), Refusal> {
+        let bytes: usize = names
+            .iter()
+            .map(|it| CONFIRMATION_COST_BYTES + it.len())
+            .sum();
+        let bytes_max = self.bytes_max.min(MAILBOX_BYTES_MAX);
+        if bytes > bytes_max {
+            return Err(Refusal::Confirmations(bytes_max));
+        }
+        Ok(())
+    }
+
     fn check_limits(&self, id: SubscriberId, kind: Kind, names: &[Bytes]) -> Result<(), Refusal> {
         let (entry, known) = (self.get(id), &self.names[kind as usize]);
         let (mut added, mut bytes, mut different) = (BTreeSet::new(), self.name_bytes, known.len());
@@ -278,7 +294,7 @@ impl Subscriptions {
                 return Err(Refusal::Memory(self.bytes_max));
             }
         }
-        Ok(())
+        self.check_confirmations(names)
     }
 
     fn confirm(&mut self, id: SubscriberId, kind: Kind, command: &str, name: Option<&[u8]>) {

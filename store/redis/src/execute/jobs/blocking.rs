@@ -35,6 +35,9 @@ const GRANTS_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum duration of a wait that ends without a change.
 const WAIT_TIME_MIN: Duration = Duration::from_millis(50);
 
+/// Maximum number of words after the keys of a valid pop: an end, `COUNT` and its number.
+const POP_OPTIONS_MAX: usize = 3;
+
 /// The commands that pop from the first of their keys that has an element.
 const POP_COMMANDS: [&str; 6] = ["blpop", "brpop", "bzpopmin", "bzpopmax", "blmpop", "bzmpop"];
 
@@ -92,7 +95,7 @@ impl Runner<'_> {
     async fn attempt(&self, command: &Command) -> Result<Option<(Reply, Option<Blocked>)>, Reply> {
         let _permit = self.executor.calls.acquire().await;
         let parts = self.split_pop(command).await?;
-        let mut last: Option<(Reply, Option<Blocked>)> = None;
+        let (is_split, mut keys, mut last) = (parts.len() > 1, Vec::new(), None);
         for words in parts {
             if self.link.closing.is_requested() {
                 return Ok(None);
@@ -104,14 +107,17 @@ impl Runner<'_> {
             let Ending::Blocked(mut blocked) = ending else {
                 return Ok(Some((reply, None)));
             };
-            if let Some((_, Some(earlier))) = last {
-                blocked.keys.extend(earlier.keys);
+            keys.append(&mut blocked.keys);
+            last = Some((reply, blocked));
+        }
+        keys.sort_unstable();
+        Ok(last.map(|(reply, mut blocked)| {
+            blocked.keys = keys;
+            if is_split {
                 blocked.retry.clone_from(&command.words);
             }
-            blocked.keys.sort_unstable();
-            last = Some((reply, Some(blocked)));
-        }
-        Ok(last)
+            (reply, Some(blocked))
+        }))
     }
 
     /// Splits a valid pop wherever its keys change region, which keeps their priority.
@@ -128,6 +134,10 @@ impl Runner<'_> {
         let (Some(keys), &[first, .., last]) = (keys, &positions[..]) else {
             return Ok(vec![words.clone()]);
         };
+        // Each part would get a copy of these words, which the leader then refuses.
+        if words[last + 1..].len() > POP_OPTIONS_MAX {
+            return Ok(vec![words.clone()]);
+        }
         let runs = self
             .executor
             .sender

@@ -44,3 +44,44 @@ fn slow_patterns_for_commands_and_settings_are_refused() {
     let [few, many] = [100, 10_000].map(|count| format!("config get{}", " *~".repeat(count)));
     assert_limit(&few, &many, "steps");
 }
+
+#[test]
+fn repeated_parts_with_a_high_cost_are_counted() {
+    for (command, word, count_max) in [
+        ("command info", " get", 1_024),
+        ("command docs", " get", 1_024),
+        ("script exists", " 0", 4_096),
+        ("blpop", " 0", 16_383),
+    ] {
+        let line = |count| format!("{command}{}", word.repeat(count));
+        assert_limit(&line(count_max), &line(count_max + 1), "too many");
+    }
+    let key = "k".repeat(65_000) + " ";
+    let line = |count| format!("blpop {}0", key.repeat(count));
+    assert_limit(&line(32), &line(33), "at most 2097152 bytes");
+    let line = |bytes| format!("client setinfo lib-name {}", "x".repeat(bytes));
+    assert_limit(&line(1_024), &line(1_025), "1024 are allowed");
+}
+
+#[test]
+fn a_transaction_is_aborted_once_by_the_first_command_beyond_a_limit() {
+    for (command, accepted, reason) in [
+        ("info", 1_000..=10_000, "too long"),
+        ("command", 1..=10, "too long"),
+        ("incr a", 5_000..=5_000, "10000 arguments"),
+        ("dbsize", 1_024..=1_024, "1024 commands"),
+    ] {
+        let mut session = session();
+        assert_eq!(refusal("multi", &mut session), None);
+        let refusals = (0..11_000).filter_map(|at| Some((at, refusal(command, &mut session)?)));
+        let refusals = Vec::from_iter(refusals);
+        let [(at, text)] = &refusals[..] else {
+            panic!("{command}: {} refusals", refusals.len());
+        };
+        assert!(
+            accepted.contains(at) && text.contains(reason),
+            "{command}: {at}: {text}"
+        );
+        assert!(refusal("exec", &mut session).is_some_and(|it| it.starts_with("EXECABORT")));
+    }
+}
