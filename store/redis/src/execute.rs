@@ -40,7 +40,9 @@ use crate::cluster::functions::FunctionStore;
 use crate::cluster::scripts::ScriptStore;
 use crate::cluster::units::Sender;
 use crate::discovery::Discovery;
-use crate::limits::{BUDGET_BYTES_PER_ARGUMENT, CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BUDGET_BYTES_PER_ARGUMENT, CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX,
+};
 use crate::plan::legacy::MultiMode;
 use crate::plan::{Mode, Shared};
 use crate::protocol::parser::ARGUMENTS_MAX;
@@ -123,6 +125,8 @@ pub(crate) struct Executor {
     env: Arc<dyn Env>,
     flushable: FlushableDatabases,
     multi: MultiMode,
+    /// Maximum size of a reply that this store puts together from several responses.
+    reply_bytes_max: usize,
     /// Sends units to their leaders.
     sender: Sender,
     /// The texts of scripts.
@@ -186,6 +190,7 @@ impl Executor {
             env: parts.env,
             flushable: parts.flushable,
             multi: parts.multi,
+            reply_bytes_max: parts.memory.calls().capacity().min(ANSWER_BYTES_MAX),
             sender,
             scripts,
             consumers: ConsumerQueues::default(),

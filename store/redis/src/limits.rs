@@ -57,7 +57,8 @@ pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Polling interval of a connection that is waiting for memory.
 pub(super) const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Maximum total size of the values in one reply; see [`tinykv_command::limits::ANSWER_BYTES_MAX`].
+/// Maximum total size of the values in one reply; see [`tinykv_command::limits::ANSWER_BYTES_MAX`]. Stores
+/// with less memory for calls allow only that much.
 pub(super) const ANSWER_BYTES_MAX: usize = tinykv_command::limits::ANSWER_BYTES_MAX;
 
 /// Maximum time to drain the input of a closing connection, so that the client can read its last
@@ -69,6 +70,10 @@ pub(super) const DRAIN_BYTES_MAX: usize = 1 << 20;
 /// Time for which a draining connection still serves commands that do not block. A worker needs it to
 /// record a job that it has just popped.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_millis(500);
+
+/// Time for which a read goes on after its client has closed the connection. A client that has closed only
+/// its own side looks the same, and still waits for the reply.
+pub(super) const ABANDONED_READ_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Timeout for counting the keys in `INFO`. On a timeout, the keyspace section is omitted.
 pub(super) const COUNT_TIME_MAX: Duration = Duration::from_millis(500);

@@ -9,7 +9,6 @@ use tinykv_types::unit::Unit;
 use super::{Executor, direct, info, jobs, legacy, scan};
 use crate::cluster::refusal::{self, Outcome, error_reply};
 use crate::cluster::units::Attachments;
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::plan::{self, Call, ChannelQuery, Mode};
 use crate::pubsub::{Hub, Refusal};
 
@@ -29,7 +28,7 @@ impl Executor {
         {
             return reply;
         }
-        match direct::read(&self.client, &call).await {
+        match direct::read(&self.client, &call, self.reply_bytes_max).await {
             Ok(reply) => reply,
             // The key may hold a collection.
             Err(
@@ -63,7 +62,9 @@ impl Executor {
 pub(crate) async fn dispatch(executor: &Executor, call: Call) -> Reply {
     let client = &executor.client;
     let outcome = match call {
-        _ if call.point_reads().is_some() => direct::read(client, &call).await.map_err(error_reply),
+        _ if call.point_reads().is_some() => direct::read(client, &call, executor.reply_bytes_max)
+            .await
+            .map_err(error_reply),
         Call::Set {
             key,
             value,
@@ -98,14 +99,13 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
         Call::Discover(query) => Ok(executor.discovery.answer(&query).await),
         Call::InfoKeyspace(text) => Ok(info::append_keyspace(executor, text).await),
         Call::Keys(keyspace, pattern) => {
-            let keys = keyspace
-                .matching_names(client, &pattern, ANSWER_BYTES_MAX)
-                .await;
+            let bytes_max = executor.reply_bytes_max;
+            let keys = keyspace.matching_names(client, &pattern, bytes_max).await;
             keys.map_err(refusal::from_unit_error)?
                 .map(Reply::strings)
                 .ok_or_else(|| {
                     Reply::error(format!(
-                        "the answer would take more than {ANSWER_BYTES_MAX} bytes; use SCAN"
+                        "the answer would take more than {bytes_max} bytes; use SCAN"
                     ))
                 })
         }

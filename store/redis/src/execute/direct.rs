@@ -9,7 +9,6 @@ use tinykv_types::number;
 use tinykv_types::reply::Reply;
 
 use crate::cluster::refusal::{Outcome, error_reply};
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::plan::{Call, TimeUnit, ValueProperty, byte_range};
 
 /// The overhead in bytes assumed for each key-value pair.
@@ -21,11 +20,16 @@ pub(super) const KEYS_AT_ONCE: usize = 64;
 /// Maximum number of concurrent existence checks for one command.
 const EXISTS_CHECKS_AT_ONCE: usize = 16;
 
-/// Executes a [point read](Call::point_reads) as raw calls, which refuse to return a collection.
-pub(super) async fn read(client: &RawClient, call: &Call) -> Result<Reply, Error> {
+/// Executes a [point read](Call::point_reads) as raw calls, which refuse to return a collection. Values of
+/// more than `bytes_max` in total are refused.
+pub(super) async fn read(
+    client: &RawClient,
+    call: &Call,
+    bytes_max: usize,
+) -> Result<Reply, Error> {
     Ok(match call {
         Call::Get(key) => Reply::optional(client.get(key.clone()).await?),
-        Call::GetMany(keys) => get_many(client, keys).await?,
+        Call::GetMany(keys) => get_many(client, keys, bytes_max).await?,
         Call::Length(key) => strlen_reply(client.get(key.clone()).await?),
         Call::Kind(key) => type_reply(client.get(key.clone()).await?),
         Call::Exists(keys) => exists(client, keys).await?,
@@ -38,7 +42,7 @@ pub(super) async fn read(client: &RawClient, call: &Call) -> Result<Reply, Error
     })
 }
 
-async fn get_many(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
+async fn get_many(client: &RawClient, keys: &[Bytes], bytes_max: usize) -> Result<Reply, Error> {
     let mut values = Vec::with_capacity(keys.len());
     let mut bytes = 0;
     for keys in keys.chunks(KEYS_AT_ONCE) {
@@ -49,9 +53,9 @@ async fn get_many(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
             bytes += value.map_or(0, Bytes::len);
             values.push(value.map_or(Reply::Null, |value| Reply::Bulk(value.clone())));
         }
-        if bytes > ANSWER_BYTES_MAX {
+        if bytes > bytes_max {
             return Ok(Reply::error(format!(
-                "the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys"
+                "the answer would take more than {bytes_max} bytes; ask for fewer keys"
             )));
         }
     }
@@ -71,11 +75,14 @@ pub(super) fn type_reply(string: Option<Bytes>) -> Reply {
 /// Counts the keys that exist. Reads their expiries, which show existence without transferring the
 /// values.
 async fn exists(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
-    let questions: Vec<_> = keys.iter().cloned().map(|key| client.expiry(key)).collect();
-    let mut answers = stream::iter(questions).buffer_unordered(EXISTS_CHECKS_AT_ONCE);
     let mut count = 0;
-    while let Some(expiry) = answers.next().await {
-        count += u64::from(expiry? != Expiry::NotFound);
+    // The future of a check is far larger than its key.
+    for keys in keys.chunks(KEYS_AT_ONCE) {
+        let questions: Vec<_> = keys.iter().cloned().map(|key| client.expiry(key)).collect();
+        let mut answers = stream::iter(questions).buffer_unordered(EXISTS_CHECKS_AT_ONCE);
+        while let Some(expiry) = answers.next().await {
+            count += u64::from(expiry? != Expiry::NotFound);
+        }
     }
     Ok(Reply::count(count))
 }

@@ -10,6 +10,7 @@ use tinykv_command::effects::Check;
 use tinykv_types::functions::usage;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::UnitResult;
+use tokio::task::coop::consume_budget;
 
 use super::Runner;
 use crate::cluster::refusal;
@@ -17,7 +18,6 @@ use crate::cluster::refusal::Outcome;
 use crate::cluster::scripts::ScriptCall;
 use crate::execute::audit::AuditedCall;
 use crate::execute::calls;
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::plan::{Action, Call, Item, Transaction, WatchedKeys};
 
 impl Runner<'_> {
@@ -32,6 +32,7 @@ impl Runner<'_> {
         let mut parts: Vec<_> = transaction.items.split_inclusive(cuts).collect();
         // An empty transaction still checks the watched keys.
         parts.resize(parts.len().max(1), &[]);
+        let mut bytes = 0;
         for items in parts {
             self.libraries = None;
             for item in items {
@@ -49,7 +50,11 @@ impl Runner<'_> {
                 None => Ok(UnitResult::default()),
             };
             match draft.finish(sent, &executor.hub).await {
-                Ok(of_unit) => replies.extend(self.merge(items, of_unit).await),
+                Ok(of_unit) => {
+                    let merged = self.merge(items, of_unit).await;
+                    bytes += merged.iter().map(Reply::size).sum::<usize>();
+                    replies.extend(merged);
+                }
                 Err(error) if replies.is_empty() => return Err(error),
                 Err(error) => {
                     return Err(refusal::partial_failure_reply(
@@ -58,12 +63,10 @@ impl Runner<'_> {
                     ));
                 }
             }
-            if replies.iter().map(Reply::size).sum::<usize>() > 2 * ANSWER_BYTES_MAX
-                && replies.len() < transaction.items.len()
-            {
+            if bytes > executor.reply_bytes_max && replies.len() < transaction.items.len() {
                 return Err(refusal::partial_failure_reply(
                     "the commands up to a flush or FUNCTION were executed",
-                    too_long_error(),
+                    too_long_error(executor.reply_bytes_max),
                 ));
             }
         }
@@ -74,14 +77,19 @@ impl Runner<'_> {
     /// Executes the actions among `items`, and puts their replies between those of the unit.
     pub(super) async fn merge(&self, items: &[Item], of_unit: Vec<Reply>) -> Vec<Reply> {
         let (mut of_unit, mut replies) = (of_unit.into_iter(), Vec::with_capacity(items.len()));
-        let mut bytes = 0;
+        let (mut bytes, bytes_max) = (0, self.executor.reply_bytes_max);
         for item in items {
             let Item::Action(action) = item else {
                 replies.extend(of_unit.next());
                 continue;
             };
+            if bytes > bytes_max {
+                replies.push(too_long_error(bytes_max));
+                continue;
+            }
+            // Most actions never wait, so a long transaction would keep other tasks from running.
+            consume_budget().await;
             let reply = match self.executor.resolve(Action::clone(action), &self.caller) {
-                _ if bytes > ANSWER_BYTES_MAX => too_long_error(),
                 Action::Answer(reply) => reply,
                 Action::Call(call) => {
                     let audited = AuditedCall::begin(&call, &self.caller);
@@ -110,8 +118,8 @@ fn changes_libraries(item: &Item) -> bool {
     matches!(item.call(), Some(Call::Function(words)) if usage(words).writes())
 }
 
-fn too_long_error() -> Reply {
+fn too_long_error(bytes_max: usize) -> Reply {
     Reply::error(format!(
-        "the transaction's replies take more than {ANSWER_BYTES_MAX} bytes"
+        "the transaction's replies take more than {bytes_max} bytes"
     ))
 }
