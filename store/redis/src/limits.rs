@@ -71,7 +71,7 @@ pub(super) const DRAIN_BYTES_MAX: usize = 1 << 20;
 /// record a job that it has just popped.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Time for which a read goes on after its client has closed the connection. A client that has closed only
+/// Time for which a read continues after its client has closed the connection. A client that has closed only
 /// its own side looks the same, and still waits for the reply.
 pub(super) const ABANDONED_READ_TIME_MAX: Duration = Duration::from_secs(2);
 

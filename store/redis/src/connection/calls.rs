@@ -5,14 +5,14 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use tinykv_types::reply::Reply;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::pipeline::SequenceNumber;
 use super::{Calls, Completion, Connection, FinishedCall};
 use crate::cluster::units::Attachments;
 use crate::execute::audit::AuditedCall;
-use crate::execute::jobs::Runner;
-use crate::limits::{CALLS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX};
+use crate::execute::jobs::{ConnectionState, Runner};
+use crate::limits::{ABANDONED_READ_TIME_MAX, CALLS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX};
 use crate::plan::{Call, Job};
 
 impl<'a> Connection<'a> {
@@ -43,7 +43,7 @@ impl<'a> Connection<'a> {
         call: Call,
     ) -> BoxFuture<'a, FinishedCall> {
         let (executor, protocol) = (self.executor, self.session.protocol);
-        let (client, started) = (self.client, Instant::now());
+        let (client, link, started) = (self.client, self.link, Instant::now());
         let tracking = &executor.shared.clients.tracking;
         let finish = move |completion, read| FinishedCall {
             number,
@@ -56,7 +56,12 @@ impl<'a> Connection<'a> {
                 call.point_reads().is_some() || matches!(call, Call::Keys(..) | Call::Scan(_));
             let audited = AuditedCall::begin(&call, &self.caller);
             return async move {
-                let reply = executor.perform(call.clone(), protocol).await;
+                // The timer comes first, because a busy read can use up the task's budget in every poll.
+                let reply = tokio::select! {
+                    biased;
+                    refusal = until_abandoned(link), if call.is_long_read() => refusal,
+                    reply = executor.perform(call.clone(), protocol) => reply,
+                };
                 audited.end(&call, &reply);
                 executor.metrics.on_read(&call, &reply);
                 executor.log_if_slow(client, started, || call.words());
@@ -76,14 +81,18 @@ impl<'a> Connection<'a> {
             .then(|| Call::Job(Arc::clone(&jobs[0])));
         let runner = Runner {
             executor,
-            link: self.link,
+            link,
             caller: self.caller.clone(),
             protocol,
             attachments: Attachments::default(),
             libraries: None,
         };
         Box::pin(async move {
-            let replies = runner.run(&jobs).await;
+            let replies = tokio::select! {
+                biased;
+                replies = runner.run(&jobs) => replies,
+                refusal = until_abandoned(link), if read.is_some() => vec![refusal],
+            };
             let finished = &jobs[..replies.len()];
             executor.log_if_slow(client, started, || Job::words(finished));
             tracking.on_local_write(|| Job::written_keys(finished));
@@ -121,4 +130,12 @@ impl<'a> Connection<'a> {
             && self.has_memory();
         if within { self.pipeline.begin() } else { None }
     }
+}
+
+/// Waits until the client has probably left, and returns the reply to its unfinished read.
+async fn until_abandoned(link: &ConnectionState) -> Reply {
+    link.closing.requested().await;
+    // The timer is boxed, because the future of every call has room for this one.
+    Box::pin(sleep(ABANDONED_READ_TIME_MAX)).await;
+    Reply::coded_error("TRYAGAIN the read was given up; keep the connection open until its reply")
 }

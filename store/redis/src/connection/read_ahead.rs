@@ -71,8 +71,10 @@ impl Connection<'_> {
             self.ahead.blocked_since = None;
             return (Some(InputMode::Commands), None);
         }
-        // Only reading shows that a blocked client has left.
-        if !(self.has_output() || self.client.is_blocked())
+        // Only reading shows that a client has left. One read suffices for that while a call runs.
+        let is_probe =
+            self.reading && self.pipeline.running_count() > 0 && self.ahead.chunks.is_empty();
+        if !(self.has_output() || self.client.is_blocked() || is_probe)
             || self.ahead.is_ended
             || self.login.is_some()
         {
@@ -83,7 +85,7 @@ impl Connection<'_> {
             return (Some(InputMode::Dropped), None);
         }
         let has_room = self.ahead.bytes() < READ_AHEAD_BYTES_MAX
-            && self.memory.has_room()
+            && (self.memory.has_room() || is_probe)
             && self.unauthenticated_bytes.is_none();
         let (input, after) = if has_room {
             (InputMode::Ahead, READ_AHEAD_AFTER)

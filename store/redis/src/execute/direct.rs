@@ -7,6 +7,7 @@ use futures::stream::{self, StreamExt};
 use tinykv_client::{Condition, Error, Expiry, PutOptions, RawClient};
 use tinykv_types::number;
 use tinykv_types::reply::Reply;
+use tokio::task::yield_now;
 
 use crate::cluster::refusal::{Outcome, error_reply};
 use crate::plan::{Call, TimeUnit, ValueProperty, byte_range};
@@ -45,7 +46,8 @@ pub(super) async fn read(
 async fn get_many(client: &RawClient, keys: &[Bytes], bytes_max: usize) -> Result<Reply, Error> {
     let mut values = Vec::with_capacity(keys.len());
     let mut bytes = 0;
-    for keys in keys.chunks(KEYS_AT_ONCE) {
+    for (number, keys) in keys.chunks(KEYS_AT_ONCE).enumerate() {
+        maybe_yield(number).await;
         let found = client.batch_get_uncut(keys.to_vec()).await?;
         let found: HashMap<Bytes, Bytes> = found.into_iter().collect();
         for key in keys {
@@ -60,6 +62,14 @@ async fn get_many(client: &RawClient, keys: &[Bytes], bytes_max: usize) -> Resul
         }
     }
     Ok(Reply::Array(values))
+}
+
+/// Lets other tasks run before each batch but the first. Reads of this store's replicas may never wait, so
+/// the connection would not notice that its client has left.
+async fn maybe_yield(batch: usize) {
+    if batch > 0 {
+        yield_now().await;
+    }
 }
 
 /// Returns the reply to `STRLEN`.
@@ -77,7 +87,8 @@ pub(super) fn type_reply(string: Option<Bytes>) -> Reply {
 async fn exists(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
     let mut count = 0;
     // The future of a check is far larger than its key.
-    for keys in keys.chunks(KEYS_AT_ONCE) {
+    for (number, keys) in keys.chunks(KEYS_AT_ONCE).enumerate() {
+        maybe_yield(number).await;
         let questions: Vec<_> = keys.iter().cloned().map(|key| client.expiry(key)).collect();
         let mut answers = stream::iter(questions).buffer_unordered(EXISTS_CHECKS_AT_ONCE);
         while let Some(expiry) = answers.next().await {

@@ -158,6 +158,16 @@ impl Call {
         }
     }
 
+    /// Returns whether the call only reads, and makes a number of requests that grows with its keys or
+    /// with the stored ones.
+    pub(crate) fn is_long_read(&self) -> bool {
+        match self {
+            Call::GetMany(keys) | Call::Exists(keys) => keys.len() > 1,
+            Call::Keys(..) | Call::Count(_) | Call::Script(ScriptCall::Exists(_)) => true,
+            _ => false,
+        }
+    }
+
     pub(super) fn has_several_keys(&self) -> bool {
         matches!(self.access(), Access::Read(keys) | Access::Write(keys) if keys.len() > 1)
     }
