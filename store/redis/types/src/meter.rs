@@ -70,6 +70,13 @@ impl Meter<'_> {
         self.spend(round * u64::from(count.max(1).ilog2()))
     }
 
+    /// Charges the work of finding an element of `len` bytes in an ordered map of `count`. Most of its
+    /// comparisons miss the processor's cache.
+    pub(crate) fn charge_search(&mut self, count: usize, len: usize) -> Outcome<()> {
+        let comparison = 2 * ELEMENT_WORK + len as u64 / 16;
+        self.spend(comparison * u64::from(count.max(1).ilog2()))
+    }
+
     /// Charges an element of an intermediate result or a reply, until the command ends.
     pub(crate) fn charge_for_command(&mut self, len: usize) -> Outcome<()> {
         self.temporary = self.temporary.saturating_add(len.max(size_of::<Reply>()));

@@ -125,6 +125,7 @@ impl Combination {
                 let (member, score) = input.at(cx, position)?;
                 let score = nan_to_zero(score * weight);
                 cx.meter.charge_for_command(0)?;
+                cx.meter.charge_search(members.len(), member.len())?;
                 let index = *indexes.entry(member.clone()).or_insert(members.len());
                 if let Some((_, total)) = members.get_mut(index) {
                     *total = (self.aggregate)(*total, score);

@@ -152,6 +152,22 @@ fn expensive_commands_stop_at_the_budget() {
 }
 
 #[test]
+fn a_union_is_charged_for_finding_each_member_in_its_result() {
+    let mut store = Store::new(PAGE_BYTES);
+    store.fill("SADD s", "member-#", 4_096);
+    // A difference with a missing key visits the same members, and builds no map.
+    store.budget.work = 4_096 * 1_100;
+    assert_matches!(store.run(&unit("SDIFF s missing")), Ok(_));
+    for union in ["SUNION s missing", "ZUNIONSTORE z 2 s missing"] {
+        assert_eq!(
+            store.run(&unit(union)),
+            Err(Stop::Exceeded(Limit::Work)),
+            "{union}"
+        );
+    }
+}
+
+#[test]
 fn elements_and_records_are_bounded() {
     let (mut store, longest) = (
         Store::new(PAGE_BYTES),
