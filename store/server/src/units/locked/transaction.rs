@@ -127,9 +127,10 @@ impl Transaction {
     }
 
     pub(super) fn allowance(&self) -> EvaluationMemory {
+        let lock_bytes = LOCK_OVERHEAD_BYTES + self.primary_len();
         EvaluationMemory {
             memory: Arc::clone(&self.memory),
-            held_bytes: self.bytes + self.key_bytes + self.held.keys.len() * LOCK_OVERHEAD_BYTES,
+            held_bytes: self.bytes + self.key_bytes + self.held.keys.len() * lock_bytes,
             misses_bytes: Cell::new(0),
         }
     }
@@ -209,7 +210,7 @@ impl Transaction {
         while !rest.is_empty() {
             self.check_size()?;
             speculates &= self.bytes < self.memory_capacity() / STRINGS_AHEAD_FRACTION;
-            let part = fitting_prefix(rest, |(key, _)| key.len());
+            let part = fitting_prefix(rest, |(key, _)| key.len() + self.primary_len());
             let claim = |(key, need): &(Bytes, ValuePart)| Claim {
                 key: key.clone(),
                 needs_payload: speculates || *need == ValuePart::Payload,
@@ -447,6 +448,11 @@ impl Transaction {
         if let Some(owner) = &self.owner {
             let _left_to_the_sweeper = self.participants.decide(owner, decision).await;
         }
+    }
+
+    /// Returns the length of the primary key. Every lock stores a copy of it, so it counts for each key.
+    fn primary_len(&self) -> usize {
+        self.owner.as_ref().map_or(0, |it| it.primary.len())
     }
 
     fn owner(&self) -> Owner {
