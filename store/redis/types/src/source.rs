@@ -11,6 +11,13 @@ pub trait Source {
 
     /// Returns a page of a key whose head was read before, or `None` if there is no such page.
     fn page(&mut self, key: &Bytes, id: PageId) -> Result<Option<Bytes>, Unavailable>;
+
+    /// Recovers from a failed read of `key`, if it met a string of which only the payload is damaged.
+    /// Returns whether that string is alive. The caller must delete the key, because no replica can check
+    /// that it is unchanged.
+    fn recover_for_removal(&mut self, _key: &Bytes) -> Result<bool, Unavailable> {
+        Err(Unavailable)
+    }
 }
 
 /// The part of a value that a command needs.

@@ -79,7 +79,7 @@ pub struct Run {
 /// The writes of all units of a workspace.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// The changed raw keys in ascending order. Each was read from the source first.
+    /// The changed raw keys in ascending order. Each was read from the source first, unless it is damaged.
     pub keys: Vec<(Bytes, KeyChange)>,
     /// The earliest expiry of a stored hash field that was treated as alive.
     pub valid_until: Option<PlacementTime>,

@@ -7,6 +7,7 @@ use tinykv_command::effects::{Check, Effects, PageId, Verdict};
 use tinykv_command::journal::Family;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
+use tinykv_lsm::LsmError;
 use tinykv_machine::probe;
 use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_machine::space::Space;
@@ -321,6 +322,24 @@ impl Source for RegionRecords<'_> {
         self.view
             .lookup(&id.engine_key(key))
             .map_err(|it| self.fail(it))
+    }
+
+    fn recover_for_removal(&mut self, key: &Bytes) -> Result<bool, Unavailable> {
+        let Some(Step::Unreadable(ViewError::Engine(LsmError::Corruption { .. }))) =
+            self.read_failure
+        else {
+            return Err(Unavailable);
+        };
+        // A large value's header is stored with its key, apart from the payload.
+        let header = self.view.get_stored_metadata(Space::Plain, key);
+        let header = header.map_err(|it| self.fail(it))?.ok_or(Unavailable)?;
+        let value = StoredValue::decode(&header).map_err(|it| self.fail(it.into()))?;
+        self.read_failure = None;
+        let has_expired = value.expired_at(self.now);
+        if has_expired {
+            self.valid_from = self.valid_from.max(value.ends_at());
+        }
+        Ok(!has_expired)
     }
 }
 

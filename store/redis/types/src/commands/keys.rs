@@ -27,7 +27,7 @@ pub(super) fn del(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut count = 0;
     for word in &words[1..] {
         let key = cx.key(word)?;
-        count += u64::from(cx.delete(key)?);
+        count += u64::from(cx.delete_even_if_damaged(key)?);
     }
     Ok(Reply::count(count))
 }

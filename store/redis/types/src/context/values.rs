@@ -6,10 +6,11 @@ use tinykv_mutants::{Mutant, planted};
 
 use super::Context;
 use super::session::Access;
-use crate::failure::{Outcome, wrong_type};
+use crate::failure::{Failure, Outcome, wrong_type};
 use crate::source::ValuePart;
 use crate::state::{Key, Value};
 use crate::tree::Tree;
+use crate::unit::Stop;
 use crate::workspace::StringForm;
 
 impl Context<'_> {
@@ -100,6 +101,23 @@ impl Context<'_> {
         }
         self.write(key, Value::Missing)?;
         Ok(true)
+    }
+
+    /// Like [`Context::delete`], but also deletes a string whose payload is damaged.
+    pub(crate) fn delete_even_if_damaged(&mut self, key: Key) -> Outcome<bool> {
+        let Err(failure) = self.value(key, ValuePart::Metadata).map(drop) else {
+            return self.delete(key);
+        };
+        if !matches!(*failure, Failure::Stop(Stop::Unavailable)) {
+            return Err(failure);
+        }
+        let recovered = self.source.recover_for_removal(self.state.raw_key(key));
+        let existed = recovered.map_err(|_| failure)?;
+        self.session.check(Access::Write, self.state.raw_key(key))?;
+        // The value stays unread, so after a rollback the next command meets the damage again.
+        self.state.change_value(key, Value::Missing);
+        self.check_written()?;
+        Ok(existed)
     }
 
     /// Replaces a value of any type by a string. An expiry that has passed deletes the key.
