@@ -22,6 +22,7 @@ mod load;
 mod newcomer;
 mod offline;
 mod portable;
+mod redis_limits;
 mod security;
 mod space;
 mod unreachable;
