@@ -21,11 +21,17 @@ const BYTES_PER_WORK: usize = 4;
 /// The memory that a unit may hold before it asks its allowance. Threads bound the number of such units.
 const UNRESERVED_BYTES_MAX: usize = 1 << 20;
 
+/// The work after which a unit asks again whether its caller has left: about 5 ms.
+const CHECKPOINT_WORK: u64 = 5_000_000;
+
 /// The resources that a unit has used.
-#[derive(Debug)]
 pub(crate) struct Meter<'a> {
     pub(crate) budget: Budget,
     pub(crate) work: u64,
+    /// The work beyond which [`Meter::spend`] checks the budget and the caller; at most the budget's.
+    checkpoint: u64,
+    /// Returns whether the caller has stopped waiting for the unit.
+    pub(crate) is_abandoned: Option<&'a dyn Fn() -> bool>,
     /// The bytes that are held until the unit ends.
     retained: usize,
     /// The bytes that are held until the command ends.
@@ -45,6 +51,8 @@ impl Meter<'_> {
         Meter {
             budget,
             work: 0,
+            checkpoint: budget.work.min(CHECKPOINT_WORK),
+            is_abandoned: None,
             retained: 0,
             temporary: 0,
             output: 0,
@@ -56,7 +64,22 @@ impl Meter<'_> {
 
     pub(crate) fn spend(&mut self, work: u64) -> Outcome<()> {
         self.work = self.work.saturating_add(work);
-        check(self.work <= self.budget.work, Limit::Work)
+        if self.work <= self.checkpoint {
+            return Ok(());
+        }
+        self.pass_checkpoint()
+    }
+
+    /// Stops a unit that has spent its budget. An abandoned unit has none left.
+    #[cold]
+    fn pass_checkpoint(&mut self) -> Outcome<()> {
+        let is_abandoned = self.is_abandoned.is_some_and(|it| it());
+        check(self.work <= self.budget.work && !is_abandoned, Limit::Work)?;
+        self.checkpoint = self
+            .budget
+            .work
+            .min(self.work.saturating_add(CHECKPOINT_WORK));
+        Ok(())
     }
 
     /// Charges the work of one pass over an element of `len` bytes.

@@ -56,6 +56,8 @@ pub struct StoreState<'a> {
     pub recipients: Option<&'a Recipients>,
     /// Returns whether emptying a raw key stops the unit with [`Stop::Awaited`].
     pub is_awaited: Option<&'a dyn Fn(&Bytes) -> bool>,
+    /// Returns whether the caller has left. The unit then stops as if it had spent its budget of work.
+    pub is_abandoned: Option<&'a dyn Fn() -> bool>,
 }
 
 /// The result of a unit, with what it has used.
@@ -129,6 +131,7 @@ impl Workspace {
         let savepoint = self.state.begin_unit();
         let mut cx = Context::new(&mut self.state, environment.source, environment.budget);
         cx.meter.allowance = store.allowance;
+        cx.meter.is_abandoned = store.is_abandoned;
         cx.session = Session {
             database: unit.database,
             protocol: unit.protocol,

@@ -1,7 +1,7 @@
 //! Evaluates several calls in one workspace, for one log entry or one transaction.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tinykv_command::effects::Receipt;
@@ -108,6 +108,8 @@ pub(super) struct Evaluation<'a> {
     records: &'a mut dyn Records,
     workspace: Workspace,
     waiters: Option<&'a Waiters>,
+    /// Lives as long as the caller waits. Without it, the units run to their end.
+    caller: Option<&'a Weak<()>>,
     memory: Option<&'a dyn Allowance>,
     now: PlacementTime,
     budget_class: BudgetClass,
@@ -168,6 +170,7 @@ impl<'a> Evaluation<'a> {
             records,
             workspace,
             waiters: None,
+            caller: None,
             memory,
             now,
             budget_class: pace,
@@ -187,6 +190,12 @@ impl<'a> Evaluation<'a> {
     /// Makes units yield to these blocked clients.
     pub(super) fn with_waiters(mut self, waiters: &'a Waiters) -> Evaluation<'a> {
         self.waiters = Some(waiters);
+        self
+    }
+
+    /// Makes units stop once `caller` is dropped.
+    pub(super) fn with_caller(mut self, caller: Option<&'a Weak<()>>) -> Evaluation<'a> {
+        self.caller = caller;
         self
     }
 
@@ -300,7 +309,9 @@ impl<'a> Evaluation<'a> {
             };
             let is_exempt = call.waiter.is_some() || (call.has_yielded && results.is_empty());
             let waiters = self.waiters.filter(|_| !is_exempt);
+            let caller = self.caller;
             let store = StoreState {
+                is_abandoned: Some(&|| caller.is_some_and(|it| it.strong_count() == 0)),
                 is_awaited: Some(&|key| waiters.is_some_and(|it| it.contains(key))),
                 allowance: self.memory,
                 recipients: Some(&call.recipients),

@@ -1,6 +1,6 @@
 //! A turn: calls that are evaluated against one snapshot of their region, and committed by one entry.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tinykv_command::effects::{Check, Effects, PageId, Verdict};
@@ -40,6 +40,19 @@ struct Turn {
     now: PlacementTime,
     /// The entry that must be applied before the calls are answered, if any.
     effects: Option<Box<Effects>>,
+}
+
+/// The conditions under which a turn is evaluated.
+#[derive(Clone)]
+struct Conditions {
+    seed: u64,
+    pace: BudgetClass,
+    /// Whether this store's disk has space for more data.
+    has_space: bool,
+    /// The form of large strings, unless the region is watched.
+    form: StringForm,
+    /// For a heavy read, lives as long as its caller waits.
+    caller: Option<Weak<()>>,
 }
 
 /// The records of one region in a snapshot.
@@ -143,18 +156,22 @@ impl UnitService {
             None if has_script => FirstAttempt::Disk,
             None => FirstAttempt::Memory,
         };
-        let (state, seed) = (
-            Arc::clone(&self.state),
-            self.shared.platform.env().random_u64(),
-        );
-        let has_space = !self.lacks_space(to.target.region);
-        let form = self.shared.cluster.string_form();
+        // This is dropped with the call's future. The deadline does not end a read that has begun.
+        let caller = lane.map(|_| Arc::new(()));
+        let state = Arc::clone(&self.state);
+        let conditions = Conditions {
+            seed: self.shared.platform.env().random_u64(),
+            pace,
+            has_space: !self.lacks_space(to.target.region),
+            form: self.shared.cluster.string_form(),
+            caller: caller.as_ref().map(Arc::downgrade),
+        };
         // gRPC copies a response, and the next long read must not take its memory before that. This store's
         // Redis port counts its replies itself.
         let pool = (lane.is_some() && self.session().is_some())
             .then(|| self.shared.admission.pool().clone());
         let work = move |view: &View<'_>| {
-            let mut turn = evaluate(&state, view, &calls, seed, pace, has_space, form)?;
+            let mut turn = evaluate(&state, view, &calls, &conditions)?;
             if let (Some(pool), Step::Answer(response)) = (&pool, &mut turn.batch.outcomes[0].step)
             {
                 *response = pool.hold(std::mem::take(response));
@@ -177,11 +194,15 @@ fn evaluate(
     units: &State,
     view: &View<'_>,
     calls: &[Arc<Call>],
-    seed: u64,
-    pace: BudgetClass,
-    has_space: bool,
-    form: StringForm,
+    conditions: &Conditions,
 ) -> Result<Turn, ViewError> {
+    let Conditions {
+        seed,
+        pace,
+        has_space,
+        form,
+        ref caller,
+    } = *conditions;
     let class = if view.depth == ReadTier::Memory {
         BudgetClass::Inline
     } else {
@@ -210,6 +231,7 @@ fn evaluate(
     let mut batch = Evaluation::new(&units.options, &mut records, view.memory, now, seed, class)
         .with_string_form(form)
         .with_waiters(&units.waiters)
+        .with_caller(caller.as_ref())
         .run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
     if records.needs_disk || (class < pace && batch.outcomes.iter().any(is_too_long)) {

@@ -168,6 +168,30 @@ fn a_union_is_charged_for_finding_each_member_in_its_result() {
 }
 
 #[test]
+fn a_unit_stops_soon_after_its_caller_has_left() {
+    let mut store = Store::new(PAGE_BYTES);
+    store.fill("SADD s", "member-#", 1_000);
+    let long = unit(&format!("SINTER{}", " s".repeat(100)));
+    let [waited_for, abandoned] = [false, true].map(|has_left| {
+        let mut workspace = store.workspace();
+        let environment = Environment {
+            source: &mut store.memory,
+            interpreter: &Relay,
+            grants: None,
+            budget: BUDGET,
+        };
+        let state = StoreState {
+            is_abandoned: Some(&|| has_left),
+            ..StoreState::default()
+        };
+        workspace.run_within(&long, environment, state)
+    });
+    assert_matches!(waited_for.result, Ok(_));
+    assert_eq!(abandoned.result, Err(Stop::Exceeded(Limit::Work)));
+    assert!(abandoned.work < waited_for.work / 4, "{}", waited_for.work);
+}
+
+#[test]
 fn elements_and_records_are_bounded() {
     let (mut store, longest) = (
         Store::new(PAGE_BYTES),
