@@ -10,7 +10,7 @@ use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::storage::Storage;
 use tinykv_process::clones::{Clones, Parent};
-use tinykv_process::connections::IsRecipient;
+use tinykv_process::connections::{IsRecipient, RequestLimit};
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role, lost_part};
@@ -23,12 +23,14 @@ use tinykv_process::server::{Listener, Server};
 use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::explain::process_server::ProcessServer;
+use tinykv_proto::footprint::Busy;
 use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use tinykv_proto::pdpb::pd_server::PdServer;
 use tinykv_proto::placement::members_server::MembersServer;
 use tinykv_proto::placement::placement_server::PlacementServer;
 use tinykv_proto::rebuild::rebuild_server::RebuildServer;
 use tinykv_proto::security::access_server::AccessServer;
+use tinykv_proto::shape::Method;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::{Credentials, Recipient};
@@ -118,13 +120,7 @@ impl Member {
         let node = Node::start(NodeParts {
             dir,
             storage,
-            options: limit_node(
-                &memory,
-                NodeOptions {
-                    shards: 1,
-                    ..NodeOptions::default()
-                },
-            ),
+            options: node_options(&memory),
             shard: ShardConfig::new(StoreId(identity.member_id), env.random_u64()),
             factory: Arc::new(move |_| Machine::new(seen_by_machine.clone())),
             resolver: resolver.clone(),
@@ -148,7 +144,9 @@ impl Member {
                 cloning::seed_data_dir(&cloned, request.cluster_id, path, address)
             }),
         };
-        let server = server.with_recipient_check(is_recipient(identity, state.clone()));
+        let server = server
+            .with_recipient_check(is_recipient(identity, state.clone()))
+            .with_request_limit(request_limit(&memory));
         let core = Core::new(CoreParts {
             platform: Arc::new(NodePlatform::new(
                 node.handle(),
@@ -270,6 +268,19 @@ impl Member {
         let _in_time = tokio::time::timeout(limit, async { tokio::join!(serving, rest) }).await;
         self.tasks.join(DRAIN_TIME_MAX).await;
     }
+}
+
+fn node_options(memory: &Shares) -> NodeOptions {
+    let options = NodeOptions {
+        shards: 1,
+        ..NodeOptions::default()
+    };
+    limit_node(memory, options)
+}
+
+fn request_limit(memory: &Shares) -> RequestLimit {
+    let is_unary = |path: &str| Method::find(path).is_some_and(|it| !it.streams_requests);
+    RequestLimit::new(memory.request_bytes_max(), is_unary, Busy::Status)
 }
 
 /// Ends a member whose replica is damaged. It never votes again (D6), but would otherwise keep

@@ -4,19 +4,18 @@
 //! costs more than the rest of a get. Here each caller encodes and decodes only its own message. A call's
 //! *kind* is its field number in that enum.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{
     WireType, decode_key, decode_varint, encode_key, encode_varint, encoded_len_varint, key_len,
 };
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
-use tonic::codec::EncodeBuf;
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::codegen::{StdError, http};
 use tonic::{Request, Status, Streaming};
 
-use crate::unary::{Codec, Encode, Outgoing};
+use crate::unary::{Codec, Encoded, Outgoing};
 
 /// A `BatchCommandsResponse` whose responses are not decoded.
 #[derive(Message)]
@@ -30,15 +29,6 @@ pub struct Responses {
     /// Whether the store is stopping.
     #[prost(bool, tag = "1000")]
     pub is_closing: bool,
-}
-
-/// An encoded message.
-struct Encoded(Vec<u8>);
-
-impl Encode for Encoded {
-    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
-        buffer.put_slice(&self.0);
-    }
 }
 
 /// Opens a stream that sends and receives encoded messages.

@@ -24,6 +24,8 @@
 //! modules; no core uses them.
 
 pub mod batch;
+pub mod footprint;
+pub mod shape;
 mod unary;
 
 #[expect(

@@ -11,7 +11,7 @@
 
 use std::convert::Infallible;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tonic::body::Body;
 use tonic::client::GrpcService;
@@ -20,6 +20,9 @@ use tonic::codegen::tokio_stream::{Once, once};
 use tonic::codegen::{BoxFuture, StdError, http};
 use tonic::server::{StreamingService, UnaryService};
 use tonic::{GrpcMethod, Request, Response, Status, Streaming, client, server};
+
+use crate::footprint::{self, Budget, Busy, Charge, Footprint, UNMEASURED_BYTES_MAX};
+use crate::shape::{Shape, Shaped};
 
 /// A message to send, of any type.
 pub(crate) type Outgoing = Box<dyn Encode>;
@@ -32,6 +35,15 @@ pub(crate) trait Encode: Send + Sync {
 impl<M: Message> Encode for M {
     fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
         self.encode(buffer).expect("the buffer grows as needed");
+    }
+}
+
+/// An encoded message.
+pub(crate) struct Encoded(pub(crate) Vec<u8>);
+
+impl Encode for Encoded {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
+        buffer.put_slice(&self.0);
     }
 }
 
@@ -138,7 +150,7 @@ pub(crate) fn serve<S, M, B>(
 ) -> BoxFuture<http::Response<Body>, Infallible>
 where
     S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send + 'static,
-    M: Message + Default,
+    M: Message + Default + Shaped,
     B: tonic::codegen::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<StdError>,
 {
@@ -147,11 +159,11 @@ where
         let answer = method.call(Request::from_parts(metadata, extensions, decode(bytes)?));
         Ok(Box::pin(async { Ok(answer.await?.map(outgoing)) }))
     };
-    serve_erased(
-        server,
-        Method(Some(Box::new(method))),
-        request.map(Body::new),
-    )
+    let method = Method {
+        handler: Some(Box::new(method)),
+        shape: M::SHAPE,
+    };
+    serve_erased(server, method, request.map(Body::new))
 }
 
 /// The future of a method's response.
@@ -161,7 +173,11 @@ type ResponseFuture = BoxFuture<Response<Outgoing>, Status>;
 type MethodHandler = Box<dyn FnOnce(Request<Bytes>) -> Result<ResponseFuture, Status> + Send>;
 
 /// Serves one unary call as two streams of one message, which is the same on the wire.
-struct Method(Option<MethodHandler>);
+struct Method {
+    handler: Option<MethodHandler>,
+    /// The shape of the request.
+    shape: &'static Shape,
+}
 
 impl StreamingService<Bytes> for Method {
     type Response = Outgoing;
@@ -169,13 +185,50 @@ impl StreamingService<Bytes> for Method {
     type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
 
     fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
-        let start = self.0.take().expect("tonic makes one call for a request");
-        let starting = Box::pin(async { start(receive(request).await?) });
+        let handler = self.handler.take();
+        let handler = handler.expect("tonic makes one call for a request");
+        let starting = Box::pin(start(handler, self.shape, request));
         Box::pin(async {
             let answer = starting.await?;
             Ok(answer.await?.map(|message| once(Ok(message))))
         })
     }
+}
+
+/// Receives a request, and starts its method once there is memory to decode it.
+async fn start(
+    handler: MethodHandler,
+    shape: &Shape,
+    request: Request<Streaming<Bytes>>,
+) -> Result<ResponseFuture, Status> {
+    let request = receive(request).await?;
+    let message = request.get_ref();
+    if message.len() <= UNMEASURED_BYTES_MAX {
+        return handler(request);
+    }
+    let decoded_bytes = footprint::measure(shape, message)?;
+    let Some(Budget(reserve)) = request.extensions().get() else {
+        return handler(request);
+    };
+    let encoding = request.metadata().get("grpc-encoding");
+    let is_compressed = encoding.is_some_and(|it| it != "identity");
+    let granted = reserve(Footprint {
+        decompressed_bytes: if is_compressed { message.len() } else { 0 },
+        decoded_bytes,
+    });
+    match granted.await {
+        Ok(charge) => Ok(Box::pin(hold(charge, handler(request)?))),
+        Err(Busy::Status) => Err(Busy::status()),
+        Err(Busy::Response(refusal)) => {
+            let response = Response::new(Box::new(Encoded(refusal.into())) as Outgoing);
+            Ok(Box::pin(std::future::ready(Ok(response))))
+        }
+    }
+}
+
+/// Keeps a request's memory charged until it is answered.
+async fn hold(_charge: Charge, answer: ResponseFuture) -> Result<Response<Outgoing>, Status> {
+    answer.await
 }
 
 /// Reads a request to its end, and returns it with its first message.

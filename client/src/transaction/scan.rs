@@ -155,7 +155,8 @@ impl TransactionScan {
                 self.pages.pairs_max = (self.pages.pairs_max / 8).max(1);
                 continue;
             }
-            let mut errors = answer.pairs.iter().filter_map(|pair| pair.error.clone());
+            let mut errors =
+                (answer.pairs.iter()).filter_map(|pair| pair.error.as_deref().cloned());
             if let Some(first) = errors.next() {
                 let errors = std::iter::once(first).chain(errors);
                 self.snapshot.resolve_locks(&mut resolver, errors).await?;

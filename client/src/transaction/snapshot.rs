@@ -119,7 +119,7 @@ impl Snapshot {
                     match pair.error {
                         None => found.push((pair.key, pair.value)),
                         Some(error) => {
-                            errors.push(error);
+                            errors.push(*error);
                             locked.push(pair.key);
                         }
                     }

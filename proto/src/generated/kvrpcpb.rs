@@ -328,8 +328,8 @@ pub struct TxnLockNotFound {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KvPair {
     /// The error for this key, if any.
-    #[prost(message, optional, tag = "1")]
-    pub error: ::core::option::Option<KeyError>,
+    #[prost(message, optional, boxed, tag = "1")]
+    pub error: ::core::option::Option<::prost::alloc::boxed::Box<KeyError>>,
     /// The key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,

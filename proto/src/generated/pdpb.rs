@@ -2418,7 +2418,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TsoSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::footprint::StreamCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2583,7 +2583,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QueryRegionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::footprint::StreamCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2792,7 +2792,7 @@ pub mod pd_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RegionHeartbeatSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::footprint::StreamCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

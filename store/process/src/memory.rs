@@ -124,7 +124,8 @@ impl Shares {
         (self.budget / 16).clamp(12 << 20, 64 << 20) as usize
     }
 
-    /// Returns the limit for the large gRPC requests that are being read or executed.
+    /// Returns the limit for the large gRPC requests that are being read or executed. Their decoded entries
+    /// may take as much again.
     pub fn request_bytes_max(&self) -> usize {
         usize::try_from(self.budget / 16).unwrap_or(usize::MAX)
     }

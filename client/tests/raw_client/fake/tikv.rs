@@ -220,10 +220,10 @@ fn told_in_pairs(text: String, pairs: Vec<KvPair>) -> Vec<KvPair> {
     if text.is_empty() {
         return pairs;
     }
-    let error = Some(kvrpcpb::KeyError {
+    let error = Some(Box::new(kvrpcpb::KeyError {
         abort: text,
         ..Default::default()
-    });
+    }));
     vec![KvPair {
         error,
         ..Default::default()

@@ -177,11 +177,13 @@ impl Gate {
         let mut reservation = None;
         if let Some(limit) = self.handlers.get().and_then(|it| it.request_limit.as_ref())
             && (limit.applies_to)(path)
+            && Purpose::from_path(path) != Purpose::Peer
         {
             reservation = limit.admit(request.body_mut()).await;
             if reservation.is_none() {
                 return refuse(limit.refuse());
             }
+            request.extensions_mut().insert(limit.budget.clone());
         }
         // tonic reads the caller's address from this extension.
         request.extensions_mut().insert(origin.addresses.clone());

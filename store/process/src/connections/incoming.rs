@@ -1,16 +1,21 @@
-//! Reserves the memory of a large request before its message is read.
+//! Reserves the memory of a large request before its message is read, and again before it is decoded.
 //!
 //! A request cannot wait for memory unread, because it would fill the flow-control window that the other
-//! requests of its connection need. It is read, discarded and answered as busy instead.
+//! requests of its connection need. It is read, discarded and answered as busy instead. Once it is read, it may
+//! wait for the memory of its entries. Those have a pool of their own, so that it never waits for what it holds.
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use hyper::body::{Body as _, Frame};
+use tinykv_proto::footprint::{Budget, Busy, Charge, Footprint};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -19,16 +24,21 @@ use crate::memory::{MemoryPool, Reservation, UNRESERVED_BYTES_MAX};
 /// The length of the flag and the size that precede a gRPC message.
 const PREFIX_BYTES: usize = 5;
 
+/// Maximum time for which a request waits for the memory to decode it.
+const DECODING_WAIT_MAX: Duration = Duration::from_millis(800);
+
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 /// The limit on the large unary requests that are being read or executed.
 pub struct RequestLimit {
     /// The memory of the requests. The last one that is admitted may exceed it.
-    pub pool: MemoryPool,
+    pool: MemoryPool,
+    /// Grants the memory that they take once they are decompressed and decoded.
+    pub(super) budget: Budget,
     /// Returns whether the limit applies to the RPC with this path.
-    pub applies_to: fn(&str) -> bool,
-    /// The encoded response message for a refused request.
-    pub refusal: Vec<u8>,
+    pub(super) applies_to: fn(&str) -> bool,
+    /// The answer to a refused request.
+    refusal: Busy,
 }
 
 /// A body whose first frames are in memory.
@@ -40,6 +50,20 @@ struct PeekedBody {
 }
 
 impl RequestLimit {
+    /// Creates a limit of `bytes` for the messages of the unary RPCs whose paths pass `applies_to`, and as
+    /// much again for decoding them.
+    pub fn new(bytes: usize, applies_to: fn(&str) -> bool, refusal: Busy) -> RequestLimit {
+        let (decoded, busy) = (MemoryPool::new(bytes), refusal.clone());
+        RequestLimit {
+            pool: MemoryPool::new(bytes),
+            budget: Budget(Arc::new(move |footprint| {
+                Box::pin(reserve(decoded.clone(), footprint, busy.clone()))
+            })),
+            applies_to,
+            refusal,
+        }
+    }
+
     /// Returns the reservation to hold until the request is answered, or `None` to refuse the request.
     pub(super) async fn admit(&self, body: &mut Body) -> Option<Reservation> {
         let mut peeked = PeekedBody::read_prefix(std::mem::take(body)).await;
@@ -60,12 +84,13 @@ impl RequestLimit {
 
     /// Returns the response to a refused request.
     pub(super) fn refuse(&self) -> Response {
-        let len = u32::try_from(self.refusal.len()).expect("a refusal is short");
+        let Busy::Response(refusal) = &self.refusal else {
+            return Busy::status().into_http();
+        };
+        let len = u32::try_from(refusal.len()).expect("a refusal is short");
         let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
         let body = axum::body::Body::new(PeekedBody {
-            start: [&[0][..], &len.to_be_bytes(), &self.refusal]
-                .concat()
-                .into(),
+            start: [&[0][..], &len.to_be_bytes(), refusal].concat().into(),
             interruption: Some(Some(Ok(Frame::trailers(trailers)))),
             rest: Body::empty(),
         });
@@ -107,6 +132,19 @@ impl hyper::body::Body for PeekedBody {
     }
 }
 
+async fn reserve(pool: MemoryPool, footprint: Footprint, refusal: Busy) -> Result<Charge, Busy> {
+    let bytes = footprint.decompressed_bytes + footprint.decoded_bytes;
+    let reservation = if bytes <= UNRESERVED_BYTES_MAX {
+        Some(pool.charge(0))
+    } else if footprint.decompressed_bytes > UNRESERVED_BYTES_MAX {
+        // While it waited, the request would hold memory that no pool counts.
+        pool.try_reserve(bytes)
+    } else {
+        timeout(DECODING_WAIT_MAX, pool.reserve(bytes)).await.ok()
+    };
+    Ok(Box::new(reservation.ok_or(refusal)?))
+}
+
 async fn next_frame(body: &mut Body) -> NextFrame {
     poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await
 }
@@ -114,6 +152,7 @@ async fn next_frame(body: &mut Body) -> NextFrame {
 #[cfg(test)]
 mod tests {
     use axum::body::{self, to_bytes};
+    use futures::FutureExt;
 
     use super::*;
 
@@ -134,11 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_large_requests_are_refused_while_the_pool_is_full() {
-        let limit = RequestLimit {
-            pool: MemoryPool::new(1 << 20),
-            applies_to: |_| true,
-            refusal: Vec::new(),
-        };
+        let limit = RequestLimit::new(1 << 20, |_| true, Busy::Status);
         let _first = offer(&limit, 100_000).await.expect("room");
         let second = offer(&limit, 2 << 20)
             .await
@@ -147,5 +182,24 @@ mod tests {
         assert!(offer(&limit, 100).await.is_some());
         drop(second);
         assert!(offer(&limit, 100_000).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn many_entries_wait_for_memory_unless_they_were_decompressed() {
+        let limit = RequestLimit::new(1 << 20, |_| true, Busy::Status);
+        let ask = |decompressed_bytes, decoded_bytes| {
+            (limit.budget.0)(Footprint {
+                decompressed_bytes,
+                decoded_bytes,
+            })
+        };
+        let first = ask(0, 2 << 20).await.expect("it is alone");
+        assert!(ask(0, 100).await.is_ok());
+        assert!(matches!(ask(100_000, 0).now_or_never(), Some(Err(_))));
+        assert!(ask(0, 100_000).await.is_err(), "the wait is bounded");
+        let mut waiting = ask(0, 100_000);
+        assert!((&mut waiting).now_or_never().is_none());
+        drop(first);
+        assert!(waiting.await.is_ok());
     }
 }

@@ -553,7 +553,7 @@ fn pairs_to_proto(shown: Vec<(Bytes, KeyRead)>) -> Vec<pb::KvPair> {
     let pair = |(key, shown): (Bytes, KeyRead)| match shown {
         KeyRead::Nothing => None,
         KeyRead::Locked(lock) => Some(pb::KvPair {
-            error: Some(locked_error(&key, &lock)),
+            error: Some(Box::new(locked_error(&key, &lock))),
             key,
             ..pb::KvPair::default()
         }),

@@ -3,18 +3,16 @@
 use prost::Message;
 use tinykv_keys::KeyView;
 use tinykv_process::connections::RequestLimit;
-use tinykv_process::memory::{MemoryPool, Shares};
+use tinykv_process::memory::Shares;
+use tinykv_proto::footprint::Busy;
 use tinykv_proto::kvrpcpb::RawPutResponse;
 
 use crate::serve::ServeError;
 use crate::serve::admission::Overload;
 
 pub(super) fn request_limit(shares: &Shares) -> RequestLimit {
-    RequestLimit {
-        pool: MemoryPool::new(shares.request_bytes_max()),
-        applies_to,
-        refusal: refusal(),
-    }
+    let refusal = Busy::Response(refusal().into());
+    RequestLimit::new(shares.request_bytes_max(), applies_to, refusal)
 }
 
 /// Returns whether an RPC is a client's call on a region. The commands of a coordinator are exempt, because

@@ -22,7 +22,7 @@ impl ErrorFields {
     /// Returns the text as the only pair of a list, if there is one.
     fn error_pair(&self) -> Vec<pb::KvPair> {
         let pair = self.key_error().map(|error| pb::KvPair {
-            error: Some(error),
+            error: Some(Box::new(error)),
             ..pb::KvPair::default()
         });
         pair.into_iter().collect()

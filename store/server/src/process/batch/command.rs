@@ -163,7 +163,7 @@ fn unsupported_response(asked: &Asked) -> Option<Answer> {
     };
     let pairs = || pb::UnservedPairsResponse {
         pairs: vec![kvrpcpb::KvPair {
-            error: Some(told()),
+            error: Some(Box::new(told())),
             ..kvrpcpb::KvPair::default()
         }],
     };

@@ -42,7 +42,7 @@ impl Text for Vec<pb::KeyError> {
 
 impl Text for Vec<pb::KvPair> {
     fn text(&self) -> Option<&str> {
-        self.first()?.error.text()
+        Some(&self.first()?.error.as_ref()?.abort)
     }
 }
 

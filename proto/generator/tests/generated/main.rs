@@ -2,6 +2,8 @@
 //!
 //! Region errors are not boxed: that would speed up gets, but change public types of `tinykv-client`.
 
+mod shapes;
+
 use std::error::Error;
 use std::fs;
 use std::path::Path;
@@ -48,8 +50,13 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
     let boxed = |builder: tonic_prost_build::Builder, field: &&str| {
         builder.boxed(format!(".kvrpcpb.KeyError.{field}"))
     };
+    let descriptors = protox::compile(FILES, [".."])?;
+    let tables = shapes::generate(descriptors.clone())?;
+    fs::write(folder.path().join("shapes.rs"), tables)?;
     RARE.iter()
         .fold(tonic_prost_build::configure(), boxed)
+        // A request or a response may have 200,000 pairs.
+        .boxed(".kvrpcpb.KvPair.error")
         .bytes(".")
         .message_attribute(
             ".tinykv.explain",
@@ -58,13 +65,14 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
         .generate_default_stubs(true)
         .include_file("packages.rs")
         .out_dir(folder.path())
-        .compile_fds(protox::compile(FILES, [".."])?)?;
+        .compile_fds(descriptors)?;
 
     let kept = Path::new("../src/generated");
     let mut written = Vec::new();
     for file in fs::read_dir(folder.path())? {
         let name = file?.file_name();
-        let code = share_unary_code(&fs::read_to_string(folder.path().join(&name))?);
+        let code = fs::read_to_string(folder.path().join(&name))?;
+        let code = measure_streams(&share_unary_code(&code));
         if fs::read_to_string(kept.join(&name)).ok().as_ref() != Some(&code) {
             fs::write(kept.join(&name), code)?;
             written.push(name);
@@ -104,6 +112,20 @@ fn share_unary_code(generated: &str) -> String {
     });
     assert!(!code.contains(".unary("), "tonic generates other code now");
     code.replace("B: Body + ", "B: Body<Data = Bytes> + ")
+}
+
+/// Rewrites the streaming methods of servers to use `proto/src/footprint.rs`.
+fn measure_streams(generated: &str) -> String {
+    let next_line = "\n                        let mut grpc = tonic::server::Grpc::new(codec)";
+    let measured = format!("crate::footprint::StreamCodec::default();{next_line}");
+    let plain = format!("tonic_prost::ProstCodec::default();{next_line}");
+    let code = generated.replace(&plain, &measured);
+    assert_eq!(
+        code.matches("tonic::server::Grpc::new").count(),
+        code.matches(&measured).count(),
+        "tonic generates other code now"
+    );
+    code
 }
 
 /// Replaces each text that ends with `last`, from the nearest `first` on.
