@@ -12,6 +12,9 @@ use crate::error::Error;
 use crate::range::Scan;
 use crate::walk::Direction;
 
+/// The length up to which any key suits as the primary key, in bytes.
+const SHORT_KEY_BYTES_MAX: usize = 256;
+
 /// A transaction's buffered operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
@@ -158,11 +161,14 @@ impl Writes {
 }
 
 /// Chooses the primary key: the first key that the transaction changes. A key that is only checked
-/// is chosen if there is no other.
+/// is chosen if there is no other. Each lock holds a copy of the primary key, so a long one is chosen
+/// only if none is shorter.
 pub(crate) fn choose_primary(mutations: &[Mutation]) -> Option<&Bytes> {
     let changes = |it: &&Mutation| it.write != Write::CheckMissing;
-    let first = mutations.iter().find(changes).or(mutations.first());
-    first.map(|mutation| &mutation.key)
+    let length = |it: &&Mutation| it.key.len().max(SHORT_KEY_BYTES_MAX);
+    let changed = mutations.iter().filter(changes).min_by_key(length);
+    let chosen = changed.or_else(|| mutations.iter().min_by_key(length));
+    chosen.map(|mutation| &mutation.key)
 }
 
 /// A scan that merges the stored pairs with the transaction's own writes.

@@ -63,6 +63,11 @@ fn a_checked_key_is_primary_only_if_there_is_no_other_key() {
     );
     let both = [checked, mutation("b", Write::Delete)];
     assert_eq!(choose_primary(&both), Some(&bytes("b")));
+    let long = Mutation {
+        key: vec![b'a'; 60_000].into(),
+        write: Write::Delete,
+    };
+    assert_eq!(choose_primary(&[long, both[1].clone()]), Some(&bytes("b")));
 }
 
 /// Random writes over random keys: reads and scans see what a map with the same writes has.
