@@ -69,6 +69,7 @@ impl<T> Progress<T> {
         results.resize_with(keys.len(), || None);
         let (mut bytes, mut count) = (0, 0);
         for (key, result) in keys.iter().zip(&mut results) {
+            view.check_wanted()?;
             if result.is_none() {
                 *result = match read(key) {
                     Err(ViewError::NotCached) => None,

@@ -14,6 +14,7 @@
 pub mod apply;
 pub mod archive;
 pub mod batch;
+pub mod cost;
 pub mod journal;
 pub mod limits;
 pub mod mvcc;

@@ -23,6 +23,24 @@ pub const REMOVE_KEYS_MAX: usize = 1024;
 /// time.
 pub const LOCKS_MAX: usize = 16_384;
 
+/// Maximum number of keys in one batch of puts or deletes. Applying each takes a few hundred bytes.
+pub const BATCH_KEYS_MAX: usize = 131_072;
+
+/// Maximum number of keys in any other command of a transaction, such as its commit.
+pub const TRANSACTION_KEYS_MAX: usize = 32_768;
+
+/// Maximum size of the secondary keys of an asynchronous commit, in bytes of memory. One lock lists them all.
+pub const SECONDARIES_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum bytes that applying one command may [load or produce](crate::cost). It does not depend on the
+/// leader's memory, because a follower may have the smallest budget.
+pub const APPLIED_BYTES_MAX: usize = 32 << 20;
+
+/// The text of [`RequestError::TooCostly`].
+pub const TOO_COSTLY: &str = "the request would take more than 32 MiB on each replica, for the values of its keys \
+                              or for a copy of its primary key in each lock; send it in parts, or use a \
+                              shorter primary key";
+
 /// Maximum number of ranges in one request. Each range costs a seek in every table.
 pub const RANGES_MAX: usize = 4096;
 
@@ -65,9 +83,23 @@ pub enum RequestError {
     /// The put condition is unknown, probably from a newer client.
     #[error("condition {0} of the put is unknown; 0 always, 1 if absent, 2 if present")]
     Condition(i32),
-    /// See [`REMOVE_KEYS_MAX`].
-    #[error("the request names {0} keys, {REMOVE_KEYS_MAX} are allowed; send it in parts")]
-    TooManyKeys(usize),
+    /// See [`REMOVE_KEYS_MAX`], [`BATCH_KEYS_MAX`] and [`TRANSACTION_KEYS_MAX`].
+    #[error("the request names {keys} keys, {max} are allowed; send it in parts")]
+    TooManyKeys {
+        /// The number of keys in the request.
+        keys: usize,
+        /// The limit for its kind.
+        max: usize,
+    },
+    /// See [`SECONDARIES_BYTES_MAX`].
+    #[error(
+        "the {0} secondary keys take more than {SECONDARIES_BYTES_MAX} bytes; commit so large a \
+         transaction without async commit"
+    )]
+    TooManySecondaries(usize),
+    /// See [`APPLIED_BYTES_MAX`].
+    #[error("{TOO_COSTLY}")]
+    TooCostly,
     /// See [`STEPS_MAX`].
     #[error("the transaction has {0} steps, {STEPS_MAX} are allowed")]
     TooManySteps(usize),
@@ -169,6 +201,15 @@ pub fn response_bytes_max(bytes_max: u32) -> usize {
 pub fn check_scan(limit: u32, found: usize) -> Result<(), RequestError> {
     if found.min(limit as usize) > SCAN_KEYS_MAX {
         Err(RequestError::ScanTooLong)
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses a request that names more than `max` keys.
+pub fn check_key_count(keys: usize, max: usize) -> Result<(), RequestError> {
+    if keys > max {
+        Err(RequestError::TooManyKeys { keys, max })
     } else {
         Ok(())
     }

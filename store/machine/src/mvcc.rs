@@ -15,10 +15,13 @@ use tinykv_transaction::{Command, ReadResult, Reader, Slot, Timestamp, decide, p
 
 use crate::apply::is_garbage;
 use crate::raw::read::{Order, ReadTier, Values, View, ViewError};
-use crate::space;
+use crate::{cost, space};
 
 /// Maximum size of a scan at [`ReadTier::Memory`]. A larger one would delay its thread.
 const MEMORY_SCAN_BYTES_MAX: usize = 256 << 10;
+
+/// The memory of a lock that a read returns, without its keys and value, in bytes.
+const LOCK_OVERHEAD: usize = 512;
 
 /// The result of reading a transactional key.
 #[derive(Clone, Debug)]
@@ -37,10 +40,7 @@ impl KeyRead {
         match self {
             KeyRead::Value(value, _) => key.len() + value.len(),
             KeyRead::Nothing => 0,
-            KeyRead::Locked(lock) => {
-                let secondaries: usize = lock.secondaries.iter().map(Bytes::len).sum();
-                2 * key.len() + lock.primary.len() + secondaries
-            }
+            KeyRead::Locked(lock) => 2 * key.len() + lock.size() + LOCK_OVERHEAD,
         }
     }
 }
@@ -97,6 +97,20 @@ impl View<'_> {
             .map(Lock::decode)
             .transpose()
             .map_err(ValueError::from)?)
+    }
+
+    /// Returns the locks on the given keys.
+    pub fn locks_on(&self, keys: &[Bytes]) -> Result<Vec<(Bytes, Lock)>, ViewError> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for key in keys {
+            self.check_wanted()?;
+            if let Some(lock) = self.lock(key)? {
+                bytes += lock.size() + LOCK_OVERHEAD;
+                self.reserve(bytes)?;
+                found.push((key.clone(), lock));
+            }
+        }
+        Ok(found)
     }
 
     /// Reads one key at the reader's timestamp.
@@ -197,6 +211,7 @@ impl View<'_> {
         let mut locks = self.records(Kind::Lock, range, order)?;
         let (mut found, mut bytes, mut skipped_bytes) = (Vec::new(), 0, 0);
         while found.len() < limit.keys && bytes < limit.bytes {
+            self.check_wanted()?;
             let heads = [newest.key(), locks.key()].into_iter().flatten();
             let next = match order {
                 Order::Forward => heads.min(),
@@ -236,6 +251,7 @@ impl View<'_> {
         let mut records = self.records(Kind::Lock, range, Order::Forward)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         while found.len() < limit.keys && bytes < limit.bytes {
+            self.check_wanted()?;
             let Some(key) = records.key().cloned() else {
                 break;
             };
@@ -246,7 +262,7 @@ impl View<'_> {
             if !wanted(&lock) {
                 continue;
             }
-            bytes += key.len() + record.len();
+            bytes += key.len() + record.len().max(lock.size());
             self.reserve(bytes)?;
             found.push((key, lock));
         }
@@ -263,10 +279,18 @@ impl View<'_> {
         &self,
         command: &Command,
     ) -> Result<Option<Result<Answer, Vec<Refusal>>>, ViewError> {
-        let mut unanswered = None;
+        let (mut unanswered, mut bytes) = (None, cost::copied_bytes(command));
+        let mut load = |key: &[u8]| {
+            // After a refusal this fails again, so no further record is loaded.
+            self.reserve(bytes)?;
+            self.check_wanted()?;
+            let record = self.lookup(key)?;
+            bytes += record.as_ref().map_or(0, |it| cost::record_bytes(key, it));
+            Ok::<_, ViewError>(record)
+        };
         let slots = Slot::load(command, self.machine_state()?.safe_point, |keys| {
             keys.map(|key| {
-                self.lookup(key).unwrap_or_else(|why| {
+                load(key).unwrap_or_else(|why| {
                     unanswered.get_or_insert(why);
                     None
                 })

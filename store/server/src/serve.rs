@@ -2,9 +2,9 @@
 //!
 //! Each request implements [`call::Call`], which turns its fields into its response. On the way,
 //! `access` checks the caller's grants, [`admission`] refuses the excess of an overload, and [`routing`]
-//! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
-//! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
-//! a response, and `activity`, `audit`, `metrics` and `load` record the call.
+//! checks that this store leads the region. `read` serves a snapshot, and `write` proposes a command whose
+//! `cost` is bounded; both wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields`
+//! turn a failure into a response, and `activity`, `audit`, `metrics` and `load` record the call.
 
 pub(crate) mod access;
 pub(crate) mod activity;
@@ -13,6 +13,7 @@ pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod call;
 pub mod convert;
+mod cost;
 pub(crate) mod deadline;
 pub(crate) mod error_fields;
 pub(crate) mod full_disk;

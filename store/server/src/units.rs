@@ -132,7 +132,8 @@ impl call::Call for RawUnitsRequest {
             return Err(RequestError::Unsupported("Redis commands on a keyspace").into());
         }
         let user = units.session().filter(|it| it.check_process().is_err());
-        let request = Request::decode(&self.request).map_err(|_| RequestError::MalformedUnits)?;
+        let request = Request::decode(&self.request, units.shared.admission.pool().capacity());
+        let request = request.map_err(|_| RequestError::MalformedUnits)?;
         let response = match request {
             Request::Call(mut call) => {
                 if let Some(user) = user {

@@ -53,6 +53,7 @@ use tinykv_transaction::Timestamp;
 
 use super::{Command, Condition, NewExpiry, Operation, Swap, Write};
 use crate::Shorthand;
+use crate::limits::REQUEST_LISTS_BYTES_MAX;
 use crate::value::PlacementTime;
 
 /// The format this build writes, and the only one it reads.
@@ -104,6 +105,9 @@ pub enum CommandError {
     /// The input has trailing bytes after the command.
     #[error("{0} bytes follow the command")]
     Trailing(usize),
+    /// The lists of a command in a request take more than [`REQUEST_LISTS_BYTES_MAX`].
+    #[error("the command has too many items; send it in parts")]
+    TooManyItems,
 }
 
 impl Command {
@@ -257,7 +261,19 @@ impl Command {
     /// Decodes the output of [`Command::encode_into`]. Keys and values share the input's
     /// allocation.
     pub fn decode(input: &Bytes) -> Result<Command, CommandError> {
-        let mut input = Input(input.clone());
+        Command::decode_from(Input::new(input.clone()))
+    }
+
+    /// Like [`Command::decode`] for a command in a request, whose lists are limited to
+    /// [`REQUEST_LISTS_BYTES_MAX`]. A command in a log has no such limit.
+    pub fn decode_request(input: &Bytes) -> Result<Command, CommandError> {
+        Command::decode_from(Input {
+            rest: input.clone(),
+            list_bytes_left: REQUEST_LISTS_BYTES_MAX,
+        })
+    }
+
+    fn decode_from(mut input: Input) -> Result<Command, CommandError> {
         let version = input.u8()?;
         if version != VERSION {
             return Err(CommandError::Version(version));
@@ -320,7 +336,7 @@ impl Command {
             },
             kind => Operation::Percolator(percolator::get(kind, &mut input)?),
         };
-        match input.0.len() {
+        match input.rest.len() {
             0 => Ok(Command { now, operation }),
             left => Err(CommandError::Trailing(left)),
         }
@@ -438,19 +454,30 @@ fn put_expiry(out: &mut BytesMut, expiry: NewExpiry) {
 }
 
 /// The remaining input to decode.
-struct Input(Bytes);
+struct Input {
+    rest: Bytes,
+    /// The memory that further lists may take, in bytes.
+    list_bytes_left: usize,
+}
 
 impl Input {
+    fn new(rest: Bytes) -> Input {
+        Input {
+            rest,
+            list_bytes_left: usize::MAX,
+        }
+    }
+
     fn take(&mut self, len: usize) -> Result<Bytes, CommandError> {
-        if len > self.0.len() {
+        if len > self.rest.len() {
             return Err(CommandError::CutShort);
         }
-        Ok(self.0.split_to(len))
+        Ok(self.rest.split_to(len))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], CommandError> {
-        let array = *self.0.first_chunk::<N>().ok_or(CommandError::CutShort)?;
-        self.0.advance(N);
+        let array = *self.rest.first_chunk::<N>().ok_or(CommandError::CutShort)?;
+        self.rest.advance(N);
         Ok(array)
     }
 
@@ -539,6 +566,8 @@ impl Input {
         let count = self.u32()?;
         let mut items = Vec::new();
         for _ in 0..count {
+            let left = self.list_bytes_left.checked_sub(size_of::<T>());
+            self.list_bytes_left = left.ok_or(CommandError::TooManyItems)?;
             items.push(item(self)?);
         }
         Ok(items)

@@ -4,6 +4,10 @@
 /// this size.
 pub const COMMAND_BYTES_MAX: usize = 9 << 20;
 
+/// Maximum memory of the lists of a command that arrives in a request, in bytes. An item takes many times its
+/// encoded size.
+pub const REQUEST_LISTS_BYTES_MAX: usize = 32 << 20;
+
 /// Maximum number of steps in one step list. The limit exists because applying a step list
 /// reads the values of all its keys.
 pub const STEPS_MAX: usize = 1024;
@@ -15,7 +19,7 @@ pub const TTL_MS_MAX: u64 = 1 << 62;
 /// well below this limit; any other response that would exceed it is rejected.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The memory that a running call may hold. A store grants it from its budget.
+/// The memory and the time that a running call may use. A store grants the memory from its budget.
 pub trait Allowance: std::fmt::Debug {
     /// Raises the allowance to at least `bytes`, and returns whether that succeeded.
     fn grow_to(&self, bytes: usize) -> bool;
@@ -23,5 +27,10 @@ pub trait Allowance: std::fmt::Debug {
     /// Returns the size that the call should wait for after a refusal, or 0.
     fn refused_bytes(&self) -> usize {
         0
+    }
+
+    /// Returns whether the call should stop, because its caller has left or its deadline has passed.
+    fn has_ended(&self) -> bool {
+        false
     }
 }

@@ -37,8 +37,9 @@ pub fn delete(space: Space, key: &[u8]) -> Result<Operation, RequestError> {
 /// Builds an operation that stores several values.
 pub fn batch_put<'a>(
     space: Space,
-    pairs: impl Iterator<Item = Pair<'a>>,
+    pairs: impl ExactSizeIterator<Item = Pair<'a>>,
 ) -> Result<Operation, RequestError> {
+    limits::check_key_count(pairs.len(), limits::BATCH_KEYS_MAX)?;
     let mut writes = Vec::new();
     let mut bytes = 0;
     for pair in pairs {
@@ -54,8 +55,9 @@ pub fn batch_put<'a>(
 /// Builds an operation that removes several keys.
 pub fn batch_delete<'a>(
     space: Space,
-    keys: impl Iterator<Item = &'a [u8]>,
+    keys: impl ExactSizeIterator<Item = &'a [u8]>,
 ) -> Result<Operation, RequestError> {
+    limits::check_key_count(keys.len(), limits::BATCH_KEYS_MAX)?;
     let mut engine_keys = Vec::new();
     for key in keys {
         space.check_key(key)?;
@@ -150,9 +152,7 @@ pub fn remove<'a>(
     space: Space,
     keys: impl ExactSizeIterator<Item = &'a [u8]>,
 ) -> Result<Operation, RequestError> {
-    if keys.len() > limits::REMOVE_KEYS_MAX {
-        return Err(RequestError::TooManyKeys(keys.len()));
-    }
+    limits::check_key_count(keys.len(), limits::REMOVE_KEYS_MAX)?;
     let mut engine_keys = Vec::with_capacity(keys.len());
     for key in keys {
         space.check_key(key)?;

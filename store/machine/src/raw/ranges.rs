@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::crc64::crc64;
 use super::read::{Order, Scan, ScanControl, ScanResult, Values, View, ViewError};
+use crate::limits::SCAN_KEYS_MAX;
 use crate::space::Space;
 
 /// A range of user keys. An empty upper bound means unbounded.
@@ -48,7 +49,8 @@ impl Checksum {
 }
 
 impl View<'_> {
-    /// Scans the live keys of each range in turn, clamping each range to the region.
+    /// Scans the live keys of each range in turn, clamping each range to the region. It stops once the ranges
+    /// together exceed [`SCAN_KEYS_MAX`].
     pub fn batch_scan(
         &self,
         space: Space,
@@ -58,11 +60,12 @@ impl View<'_> {
         let mut scanned = ScanResult::default();
         let mut bytes = 0;
         for range in ranges {
+            let room = SCAN_KEYS_MAX + 1 - scanned.pairs.len();
             let scan = Scan {
                 lower: &range.lower,
                 upper: &range.upper,
                 order: each.order,
-                keys_max: each.keys_max,
+                keys_max: each.keys_max.min(room),
                 values: each.values,
                 bytes_max: None,
             };

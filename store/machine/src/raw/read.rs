@@ -56,6 +56,9 @@ pub enum ViewError {
     /// The view's [allowance](View::memory) was refused.
     #[error("there is no memory for the answer")]
     NoMemory,
+    /// The view's allowance has [ended](Allowance::has_ended).
+    #[error("the caller has left, or its deadline has passed")]
+    Abandoned,
     /// The data at this version may have been garbage collected.
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,
@@ -103,7 +106,7 @@ pub struct View<'a> {
     pub depth: ReadTier,
     /// Whether raw keys of the region may be locked in the snapshot.
     pub may_have_locks: bool,
-    /// The memory for the response, or `None` if the caller bounds it.
+    /// The memory for the response and the time for the read, or `None` if the caller bounds them.
     pub memory: Option<&'a dyn Allowance>,
 }
 
@@ -184,6 +187,15 @@ impl View<'_> {
             Err(ViewError::TooLong)
         } else if self.memory.is_some_and(|it| !it.grow_to(bytes)) {
             Err(ViewError::NoMemory)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fails once the caller no longer waits. A loop over keys calls this for each.
+    pub fn check_wanted(&self) -> Result<(), ViewError> {
+        if self.memory.is_some_and(Allowance::has_ended) {
+            Err(ViewError::Abandoned)
         } else {
             Ok(())
         }
@@ -393,6 +405,7 @@ impl View<'_> {
             iter = iter.with_headers_only();
         }
         loop {
+            self.check_wanted()?;
             let more = match order {
                 Order::Forward => iter.next()?,
                 Order::Reverse => iter.prev()?,

@@ -116,6 +116,15 @@ pub struct Gone {
 }
 
 impl Lock {
+    /// Returns the memory of the lock's keys and value, in bytes.
+    pub fn size(&self) -> usize {
+        let value = match self.intent.change() {
+            Some(Change::Put(Value::Inline(value))) => value.len(),
+            _ => 0,
+        };
+        self.primary.len() + secondaries_size(&self.secondaries) + value
+    }
+
     /// Returns whether the lock's TTL has expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         let end_ms = self.start.physical_ms().saturating_add(self.ttl_ms);
@@ -182,4 +191,9 @@ impl Past {
             Past::Replaced { until, .. } => *until,
         }
     }
+}
+
+/// Returns the memory of a lock's secondary keys, in bytes.
+pub fn secondaries_size(keys: &[Bytes]) -> usize {
+    size_of_val(keys) + keys.iter().map(Bytes::len).sum::<usize>()
 }

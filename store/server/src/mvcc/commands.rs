@@ -7,6 +7,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_command::{Operation, Reply};
 use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_machine::batch::Progress;
+use tinykv_machine::cost;
 use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::mvcc::{KeyRange, KeyRead, PageLimit};
 use tinykv_machine::raw::plan;
@@ -143,11 +144,7 @@ impl MvccService {
             to.deadline,
             FirstAttempt::Memory,
             |region| check_in_region(region, &asked),
-            move |view| {
-                let lock = |key: &Bytes| Some((key.clone(), view.lock(key).transpose()?));
-                let found = keys.iter().filter_map(lock);
-                found.map(|(key, lock)| Ok((key, lock?))).collect()
-            },
+            move |view| view.locks_on(&keys),
             |locks: &Vec<_>, traffic| traffic.on_read(1, locks.len() as u64, 0),
         )
         .await
@@ -264,9 +261,18 @@ impl MvccService {
         keys: &[Bytes],
         command: impl Fn(Vec<Bytes>) -> Command,
     ) -> Result<Option<Refusal>, ServeError> {
-        for part in keys.chunks(KEYS_MAX) {
-            if let Err(mut refusals) = self.propose(to, command(part.to_vec())).await? {
-                return Ok(refusals.pop());
+        let (mut rest, mut keys_max) = (keys, KEYS_MAX);
+        while !rest.is_empty() {
+            let (part, after) = rest.split_at(keys_max.min(rest.len()));
+            match self.propose(to, command(part.to_vec())).await {
+                // Locks must be removable however large they are.
+                Err(ServeError::Refused(RequestError::TooCostly)) if part.len() > 1 => {
+                    keys_max = part.len() / 2;
+                }
+                outcome => match outcome? {
+                    Ok(_) => rest = after,
+                    Err(mut refusals) => return Ok(refusals.pop()),
+                },
             }
         }
         Ok(None)
@@ -280,6 +286,7 @@ impl MvccService {
     /// Validates a command's keys and timestamps before it is proposed.
     async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), ServeError> {
         check_keys(to.space, command.keys())?;
+        cost::check_percolator(command)?;
         // Checking the latest timestamp is enough: if placement allocated it, the others are not
         // from the future either.
         let drawn = command

@@ -111,6 +111,20 @@ impl MvccService {
         lock: &LockKeys,
         newest: Vec<Option<Version>>,
     ) -> Result<Vec<Option<Bytes>>, ServeError> {
+        let lengths = newest.iter().flatten().map(|version| match version.change {
+            Change::Put(Value::Body { len }) => len as usize,
+            _ => 0,
+        });
+        let (bytes, capacity) = (
+            lengths.sum::<usize>(),
+            self.shared.admission.pool().capacity(),
+        );
+        if bytes > limits::ANSWER_BYTES_MAX {
+            return Err(RequestError::AnswerTooLong.into());
+        }
+        if bytes > capacity {
+            return Err(RequestError::ExceedsMemory(capacity).into());
+        }
         let mut values = Vec::new();
         for ((key, _), version) in lock.keys.iter().zip(newest) {
             values.push(match version.map(|version| version.change) {

@@ -321,7 +321,7 @@ impl Call for pb::ResolveLockRequest {
                 .collect()
         };
         let starts: Vec<u64> = told.keys().copied().collect();
-        let is_theirs = move |lock: &Lock| starts.contains(&lock.start.0);
+        let is_theirs = move |lock: &Lock| starts.binary_search(&lock.start.0).is_ok();
         let locks = if self.keys.is_empty() {
             let all = calls.locks(&to, KeyRange::ALL, PageLimit::NONE, is_theirs);
             all.await?.0

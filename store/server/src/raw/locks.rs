@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tinykv_command::Operation;
 use tinykv_command::limits::STEPS_MAX;
 use tinykv_command::locking::{Answer, Decision, Locking, Owner, Preparation, Status};
+use tinykv_machine::limits::{RequestError, TOO_COSTLY};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb::{Context, DiskFullOpt};
 use tinykv_proto::store::{RawLockingRequest, RawUnitsRequest};
@@ -72,6 +73,9 @@ impl Participants {
         match self.call_locally(&command).await {
             Some(Ok(answer)) => return Ok(answer),
             Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => return Err(full),
+            Some(Err(ServeError::Refused(RequestError::TooCostly))) => {
+                return Err(RegionError::Refused { reason: TOO_COSTLY });
+            }
             _ => {}
         }
         if self.platform.now() >= self.deadline {
@@ -154,10 +158,12 @@ impl Participants {
         status: Status,
         groups: &[Vec<Bytes>],
     ) -> Result<(), RegionError> {
+        // The command loads each lock, which holds a copy of the primary key.
+        let size = |key: &Bytes| key.len() + owner.primary.len();
         let finish = |keys: &[Bytes]| Locking::Finish {
             owner: owner.clone(),
             is_committed: status == Status::Committed,
-            keys: fitting_prefix(keys, Bytes::len).to_vec(),
+            keys: fitting_prefix(keys, size).to_vec(),
         };
         match status {
             Status::Open => Ok(()),

@@ -120,7 +120,8 @@ impl Call for pb::RawBatchScanRequest {
         let found = calls
             .batch_scan(&to, &complete_ranges(&self.ranges, each.order), each)
             .await?;
-        limits::check_scan(self.each_limit, found.len())?;
+        // The limit is for all ranges together.
+        limits::check_scan(u32::MAX, found.len())?;
         Ok(pb::RawBatchScanResponse {
             region_error: None,
             kvs: pairs_to_proto(found),

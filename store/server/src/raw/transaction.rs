@@ -73,7 +73,7 @@ impl Call for pb::RawLockingRequest {
     ) -> Result<pb::RawLockingResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         calls.check_locks_allowed(&to)?;
-        let decoded = Command::decode(&self.command).map_err(RequestError::Malformed)?;
+        let decoded = Command::decode_request(&self.command).map_err(RequestError::Malformed)?;
         let command = match plan::check_size(decoded.operation)? {
             Operation::Locking(command) if !matches!(command, Locking::Clear(_)) => command,
             _ => return Err(RequestError::Malformed(CommandError::Operation(0)).into()),
@@ -195,9 +195,11 @@ impl RawService {
         to: &Destination,
         mut command: Locking,
     ) -> Result<Answer, ServeError> {
-        if let Locking::Lock { claims, .. } | Locking::TryLock { claims, .. } = &mut command
+        if let Locking::Lock { owner, claims } | Locking::TryLock { owner, claims } = &mut command
             && claims.len() > 1
         {
+            // Each lock holds a copy of the primary key.
+            claims.truncate((CLAIMED_BYTES_MAX / owner.primary.len().max(1)).max(1));
             claims.truncate(self.count_fitting_claims(claims).await?);
         }
         if let Locking::Prepare(locks) | Locking::PrepareAt(_, locks) = &command {

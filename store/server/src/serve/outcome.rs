@@ -112,6 +112,10 @@ pub fn retryable_read_error(unanswered: &ViewError) -> Option<RegionError> {
                 wait: SHORTAGE_RETRY_DELAY,
             })
         }
+        ViewError::Abandoned => Some(RegionError::Busy {
+            reason: "the read did not end before its deadline",
+            wait: Duration::ZERO,
+        }),
         _ => None,
     }
 }

@@ -2,6 +2,7 @@
 //! read index. On request, a `follower` serves them too.
 
 mod at_once;
+mod caller;
 mod follower;
 mod misses;
 mod work;
@@ -29,6 +30,7 @@ use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
 use super::{Calls, ServeError};
 use crate::context::background::published_state;
+use caller::Caller;
 use work::{TypedWork, Work};
 
 pub(crate) use at_once::NotAtOnce;
@@ -167,7 +169,13 @@ impl Calls {
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
             let (answer, refused) = self
-                .read_snapshot(first, (granted, now), (memory, slot.clone()), work)
+                .read_snapshot(
+                    first,
+                    (granted, now),
+                    (memory, slot.clone()),
+                    deadline,
+                    work,
+                )
                 .await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
@@ -320,6 +328,7 @@ impl Calls {
         first: FirstAttempt,
         (granted, now): (RegionSnapshot, PlacementTime),
         (memory, slot): (CallMemory, Option<Arc<Slot>>),
+        deadline: Duration,
         work: &mut dyn Work,
     ) -> (Result<(), ViewError>, usize) {
         if first == FirstAttempt::Memory {
@@ -328,11 +337,12 @@ impl Calls {
                 result => return (result, memory.refused_bytes()),
             }
         }
-        let mut copy = work.boxed_copy();
+        let (mut copy, caller) = (work.boxed_copy(), Caller::default());
+        let allowance = caller.allow(memory, Arc::clone(&self.shared.platform), deadline);
         let job = move || {
             let _held_even_if_the_caller_leaves = &slot;
-            let result = copy.run(&granted.view(now, ReadTier::Disk, &memory));
-            (result.map(|()| copy), memory)
+            let result = copy.run(&granted.view(now, ReadTier::Disk, &allowance));
+            (result.map(|()| copy), allowance.memory)
         };
         match self.shared.platform.on_pool(job).await {
             Ok((copy, memory)) => (copy.map(|it| work.take_answer(it)), memory.refused_bytes()),

@@ -39,7 +39,7 @@ pub(crate) fn complete_ranges(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::
 
 /// Decodes a request's transaction.
 pub(crate) fn decode_steps(command: &Bytes) -> Result<StepList, RequestError> {
-    match Command::decode(command).map_err(RequestError::Malformed)? {
+    match Command::decode_request(command).map_err(RequestError::Malformed)? {
         Command {
             operation: Operation::Steps(list),
             ..

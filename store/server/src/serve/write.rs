@@ -1,4 +1,4 @@
-//! The write path: commands are admitted, encoded once and proposed.
+//! The write path: commands are measured, admitted, encoded once and proposed.
 //!
 //! A broken connection or a timeout drops the handler, so the proposal then continues in a separate
 //! task. An admitted command thus stays accounted for until its outcome is known. Nothing is
@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation, Reply};
+use tinykv_machine::cost;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::RequestTarget as Address;
 use tinykv_process::memory::Reservation;
@@ -89,12 +90,17 @@ impl Calls {
             Vec::new()
         };
         let len = command.encoded_len();
+        let applied = if cost::needs_measuring(operation) {
+            Box::pin(self.measure(operation)).await?
+        } else {
+            0
+        };
         let clock = || self.shared.platform.now();
         let sleep = |time| self.shared.platform.sleep(time);
         let permit = self
             .shared
             .admission
-            .admit_command(len, is_disk_full, clock, deadline, &sleep)
+            .admit_command(len + applied, is_disk_full, clock, deadline, &sleep)
             .await?;
         if self.shared.pauses.blocks(operation, clock) {
             Box::pin(

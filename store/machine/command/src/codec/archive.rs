@@ -39,8 +39,8 @@ impl EngineWrite {
 
     /// Decodes a sequence of writes, which share the input's allocation.
     pub fn decode_all(encoded: Bytes) -> Result<Vec<EngineWrite>, CommandError> {
-        let mut input = Input(encoded);
-        std::iter::from_fn(|| (!input.0.is_empty()).then(|| get_write(&mut input))).collect()
+        let mut input = Input::new(encoded);
+        std::iter::from_fn(|| (!input.rest.is_empty()).then(|| get_write(&mut input))).collect()
     }
 
     fn fields(&self) -> (u8, &Bytes, Option<&Bytes>) {

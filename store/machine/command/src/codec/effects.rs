@@ -60,7 +60,7 @@ impl PageChange {
 
     /// Decodes the output of [`PageChange::encode_all`].
     pub fn decode_all(encoded: &Bytes) -> Result<Vec<PageChange>, CommandError> {
-        Input(encoded.clone()).list(get_page)
+        Input::new(encoded.clone()).list(get_page)
     }
 }
 
@@ -105,7 +105,7 @@ pub(super) fn put_change(out: &mut BytesMut, change: &KeyChange) {
 }
 
 pub(super) fn get_change(input: &mut Input) -> Result<KeyChange, CommandError> {
-    let events = match input.0.first() {
+    let events = match input.rest.first() {
         Some(&EVENTS) => input.u8().and_then(|_| input.bytes())?,
         _ => Bytes::new(),
     };

@@ -45,7 +45,7 @@ impl Record {
 
     /// Decodes a stored record. Keys and values share the input's allocation.
     pub fn decode(stored: Bytes) -> Result<Record, CommandError> {
-        let mut input = Input(stored);
+        let mut input = Input::new(stored);
         let record = if input.tag()? {
             Record::HandOver(input.list(|input| {
                 let (start, end) = (input.bytes()?, input.bytes()?);
@@ -54,7 +54,7 @@ impl Record {
         } else {
             Record::Changes(input.list(get_change)?)
         };
-        match input.0.len() {
+        match input.rest.len() {
             0 => Ok(record),
             left => Err(CommandError::Trailing(left)),
         }

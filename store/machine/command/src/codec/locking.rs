@@ -212,7 +212,7 @@ impl Answer {
 
     /// Decodes the output of [`Answer::encode`].
     pub fn decode(input: &Bytes) -> Result<Answer, CommandError> {
-        let input = &mut Input(input.clone());
+        let input = &mut Input::new(input.clone());
         Ok(match input.u8()? {
             0 => Answer::Locked {
                 owner: get_owner(input)?,
@@ -306,7 +306,7 @@ fn decode_with_header<T>(
     stored: &Bytes,
     rest: impl FnOnce(Serial, &mut Input) -> Result<T, CommandError>,
 ) -> Result<T, ValueError> {
-    let mut input = Input(stored.clone());
+    let mut input = Input::new(stored.clone());
     match input.u8()? {
         VERSION => Ok(rest(Serial(input.u64()?), &mut input)?),
         other => Err(CommandError::Version(other).into()),

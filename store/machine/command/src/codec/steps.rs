@@ -324,7 +324,7 @@ impl StepsOutcome {
 
     /// Decodes the output of [`StepsOutcome::encode`].
     pub fn decode(input: &Bytes) -> Result<StepsOutcome, CommandError> {
-        let mut input = Input(input.clone());
+        let mut input = Input::new(input.clone());
         match input.u8()? {
             0 => input.list(get_outcome).map(StepsOutcome::Done),
             1 => Ok(StepsOutcome::Unexpected),

@@ -73,6 +73,23 @@ fn commit_turns_locks_into_versions() {
 }
 
 #[test]
+fn an_entry_of_an_earlier_release_is_applied_although_it_is_too_costly() {
+    let mut single = Single::open();
+    let Percolator::Prewrite(mut old) = prewrite(10, 0, &["c"; 600]) else {
+        unreachable!("it builds a prewrite");
+    };
+    old.primary = vec![b'c'; 60_000].into();
+    for (number, mutation) in old.mutations.iter_mut().enumerate() {
+        mutation.key = format!("c{number}").into();
+    }
+    let old = Percolator::Prewrite(old);
+    let refusal = crate::cost::check_percolator(&old);
+    assert_eq!(refusal, Err(crate::limits::RequestError::TooCostly));
+    assert_matches!(percolate(&mut single, old), Ok(Answer::Prewritten { .. }));
+    assert!(single.engine.data[engine::lock(b"c599").as_slice()].len() > 60_000);
+}
+
+#[test]
 fn transactional_keys_map_to_regions_by_their_encoded_form() {
     let mut single = Single::open();
     let command = Command {

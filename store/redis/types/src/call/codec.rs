@@ -65,9 +65,10 @@ impl Request {
         encoded.starts_with(&[FORMAT, 1])
     }
 
-    /// Decodes a request. Its byte strings share the input's allocation.
-    pub fn decode(encoded: &Bytes) -> Result<Request, Malformed> {
-        decode(encoded, |input| match input.byte()? {
+    /// Decodes a request whose lists take at most `bytes_max` of memory. Its byte strings share the input's
+    /// allocation.
+    pub fn decode(encoded: &Bytes, bytes_max: usize) -> Result<Request, Malformed> {
+        decode(encoded, bytes_max, |input| match input.byte()? {
             0 => input.get().map(Request::Call),
             1 => input.get().map(Request::Wait),
             2 => input.get().map(Request::Fetch),
@@ -114,7 +115,7 @@ impl Response {
 
     /// Decodes a response. Its byte strings share the input's allocation.
     pub fn decode(encoded: &Bytes) -> Result<Response, Malformed> {
-        decode(encoded, |input| match input.byte()? {
+        decode(encoded, LIST_BYTES_MAX, |input| match input.byte()? {
             0 => input.get().map(Response::Ran),
             1 => input.get().map(Response::NeedsScript),
             2 => input.get().map(Response::NeedsListing),
@@ -144,10 +145,14 @@ fn encode(put: impl FnOnce(&mut BytesMut)) -> Bytes {
     out.freeze()
 }
 
-fn decode<T>(encoded: &Bytes, get: impl FnOnce(&mut Input) -> Option<T>) -> Result<T, Malformed> {
+fn decode<T>(
+    encoded: &Bytes,
+    bytes_max: usize,
+    get: impl FnOnce(&mut Input) -> Option<T>,
+) -> Result<T, Malformed> {
     let mut input = Input {
         rest: encoded.clone(),
-        bytes_left: LIST_BYTES_MAX,
+        bytes_left: bytes_max.min(LIST_BYTES_MAX),
     };
     input.byte().filter(|it| *it == FORMAT).ok_or(Malformed)?;
     get(&mut input)

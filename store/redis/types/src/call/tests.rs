@@ -26,14 +26,17 @@ fn attempts() -> Attempts {
 fn a_request_round_trips_and_corrupt_input_is_refused() {
     let request = Request::Call(attempts().call);
     let encoded = request.encode();
-    assert_eq!(Request::decode(&encoded), Ok(request));
+    assert_eq!(Request::decode(&encoded, usize::MAX), Ok(request));
     for at in 0..encoded.len() {
-        assert_eq!(Request::decode(&encoded.slice(..at)), Err(Malformed));
+        assert_eq!(
+            Request::decode(&encoded.slice(..at), usize::MAX),
+            Err(Malformed)
+        );
         for byte in 0..=u8::MAX {
             let mut damaged = encoded.to_vec();
             damaged[at] = byte;
-            if let Ok(other) = Request::decode(&damaged.into()) {
-                assert_eq!(Request::decode(&other.encode()), Ok(other));
+            if let Ok(other) = Request::decode(&damaged.into(), usize::MAX) {
+                assert_eq!(Request::decode(&other.encode(), usize::MAX), Ok(other));
             }
         }
     }
@@ -48,7 +51,10 @@ fn the_fields_of_version_7_are_encoded_only_if_they_are_used() {
         left_ms: None,
     });
     assert_eq!(call.encode(), [&plain[..], &[0, 0, 1, 5, 0, 0]].concat());
-    assert_eq!(Request::decode(&call.encode()), Ok(Request::Call(call)));
+    assert_eq!(
+        Request::decode(&call.encode(), usize::MAX),
+        Ok(Request::Call(call))
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use tinykv_command::paged::PagedString;
 use tinykv_command::steps::{StepList, StepsOutcome};
 use tinykv_command::value::{PlacementTime, ValueError};
 use tinykv_machine::apply::{execute_steps, find_wrong_type, skip_unread_pages};
+use tinykv_machine::cost;
 use tinykv_machine::limits::{ANSWER_BYTES_MAX, RequestError};
 use tinykv_proto::store::RawUnitsRequest;
 use tinykv_types::call::{Fetch, Request, Response};
@@ -128,6 +129,9 @@ impl Coordinator {
                 value.payload = self.fetch_string(key, head).await?;
             }
         }
+        // A committed transaction must be finished, so its writes are limited here and not when they are proposed.
+        let lengths = values.iter().map(|(key, value)| (key, value.payload.len()));
+        cost::check(cost::produced_bytes(&transaction, lengths.collect()))?;
         let (transacted, writes) = execute_steps(transaction, values, now);
         if let StepsOutcome::Done(_) = transacted {
             self.commit(&writes).await?;
