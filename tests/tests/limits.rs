@@ -1,4 +1,10 @@
-//! Tests processes that lack a resource: file descriptors, a writable log, or a terminal.
+//! Tests processes that lack a resource: file descriptors, a writable log, or a terminal. The submodules
+//! test those with little memory.
+
+mod cases;
+mod costs;
+mod rpcs;
+mod site;
 
 use std::fs::File;
 use std::process::{Child, Command, Output, Stdio};

@@ -19,7 +19,7 @@ mod rebuild;
 mod redis;
 mod redis_types;
 mod rotation;
-mod rpcs;
+pub(crate) mod rpcs;
 mod secrets;
 mod standby;
 mod strangers;

@@ -272,7 +272,7 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
 }
 
 /// Returns the processes that serve an RPC.
-pub(super) fn servers(path: &str) -> &'static [Node] {
+pub(crate) fn servers(path: &str) -> &'static [Node] {
     match path.split(['.', '/']).rev().nth(1) {
         Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus" | "Export") => {
             &[Node::Store(0)]
@@ -308,7 +308,7 @@ pub(super) async fn call(channel: Channel, path: &str, message: Vec<u8>) -> Outc
 }
 
 /// A codec that sends raw bytes as the request and discards responses.
-struct Verbatim;
+pub(crate) struct Verbatim;
 
 impl Codec for Verbatim {
     type Encode = Vec<u8>;
