@@ -30,6 +30,23 @@ pub const BUDGET_MIN: u64 = 96 << 20;
 /// Memory used by a process without any data, in bytes: code, threads and log buffers.
 const BASE_BYTES: u64 = 44 << 20;
 
+/// Memory of a replica without its boundaries, in bytes: its Raft group, its part of the log's index,
+/// its entries in the directory, and its timeline.
+const REGION_BYTES: u64 = 16 << 10;
+
+/// The number of copies that a store keeps of a region's boundaries.
+const BOUNDARY_COPIES: u64 = 8;
+
+/// The share of the regions in the smallest budget, in bytes. It grows by three quarters of any further memory,
+/// up to a quarter of the budget. Calls then start without a wait.
+const REGIONS_BYTES_MIN: u64 = 8 << 20;
+
+/// Returns the memory that a store needs for a replica, in bytes. `boundary_bytes` is the length of the
+/// region's start plus that of its end.
+pub fn region_bytes(boundary_bytes: usize) -> u64 {
+    REGION_BYTES + BOUNDARY_COPIES * boundary_bytes as u64
+}
+
 /// The division of the memory budget. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
@@ -38,6 +55,9 @@ pub struct Shares {
     /// The cache of uncompressed table blocks. It is sized from the remainder, so a larger machine
     /// has a larger cache.
     pub cache: u64,
+    /// The limit for a store's replicas, as [`region_bytes`] counts them. It overlaps the cache. Placement
+    /// enforces it, and a store that starts with more replicas keeps them.
+    pub regions: u64,
     /// The size of one memtable; there are up to [`MEMTABLES`].
     pub memtable: u64,
     /// The limit for commands in flight.
@@ -68,13 +88,14 @@ impl Shares {
         let log_queue = (budget / 16).clamp(8 * MIB, 64 * MIB);
         let resp = (budget / 16).clamp(8 * MIB, 256 * MIB);
         let others = BASE_BYTES + memtable * MEMTABLES + commands + log_queue + resp;
-        // The rest is for responses, per-region state and the allocator, which rounds blocks up by
-        // a fifth. A full cache alone must not trigger memory throttling.
+        // The rest is for responses and the allocator, which rounds blocks up by a fifth.
+        // A full cache alone must not trigger memory throttling.
         let cache = (budget.saturating_sub(others) / 5 * 3).max(4 * MIB);
         let window = (budget / 512).min(4 * MIB);
         Shares {
             budget,
             cache,
+            regions: (budget / 4).min(REGIONS_BYTES_MIN + (budget - BUDGET_MIN) / 4 * 3),
             memtable,
             commands,
             log_queue,
@@ -112,8 +133,8 @@ impl Shares {
         Ok(shares)
     }
 
-    /// Returns the size of the cache while calls have reserved `reserved` bytes. The first eighth of their
-    /// share takes nothing from it.
+    /// Returns the size of the cache while calls and regions have `reserved` bytes. An eighth of the
+    /// share for calls takes nothing from it.
     pub fn cache_beside(&self, reserved: u64) -> u64 {
         let taken = reserved.saturating_sub(self.calls / 8);
         self.cache.saturating_sub(taken).max(self.cache / 4)
@@ -149,7 +170,7 @@ impl fmt::Display for Shares {
         write!(
             f,
             "{} MiB in all; cache {}, memtables {MEMTABLES} × {}, commands {}, log {}, RESP {}, calls {}; \
-             at most: large requests {}, each queue of Raft messages {}, each minor cache {}",
+             at most: regions {}, large requests {}, each queue of Raft messages {}, each minor cache {}",
             self.budget >> 20,
             self.cache >> 20,
             self.memtable >> 20,
@@ -157,6 +178,7 @@ impl fmt::Display for Shares {
             self.log_queue >> 20,
             self.resp >> 20,
             self.calls >> 20,
+            self.regions >> 20,
             self.request_bytes_max() >> 20,
             self.message_queue_bytes_max() >> 20,
             self.minor_cache_bytes_max() >> 20
@@ -205,6 +227,18 @@ mod tests {
                 others + shares.calls + shares.cache_beside(shares.calls) <= shares.budget,
                 "{mib} MiB"
             );
+        }
+    }
+
+    #[test]
+    fn regions_within_their_share_delay_no_call() {
+        for mib in [96, 100, 117, 128, 200, 512, 1000, 5000, 100_000] {
+            let shares = Shares::from_budget(mib << 20);
+            let cache = shares.cache_beside(shares.regions);
+            let full = BASE_BYTES + shares.regions + cache / 4 * 5 + 2 * shares.memtable;
+            let threshold = MemoryMonitor::new(&shares).pressure_threshold();
+            assert!(full < threshold, "{mib} MiB: {shares:?}");
+            assert!(shares.regions / region_bytes(0) >= 512, "{mib} MiB");
         }
     }
 

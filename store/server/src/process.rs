@@ -251,7 +251,10 @@ impl Store {
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let serving = Stop::new();
         let lsm = context.platform.lsm().clone();
-        memory.watch(&reporters, stop.clone(), move |it| lsm.resize_cache(it));
+        let handle = node.handle();
+        let region_bytes = move || handle.directory().memory_bytes();
+        let resize_cache = move |bytes| lsm.resize_cache(bytes);
+        memory.watch(&reporters, stop.clone(), region_bytes, resize_cache);
         let (platform, backlog) = (Arc::new(platform(&servers)), BacklogRule::STANDARD);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(platform, &context, serving.clone(), memories, backlog);

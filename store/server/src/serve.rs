@@ -86,6 +86,8 @@ pub(crate) struct Shared {
     pub(crate) activity: OnceLock<Arc<Activity>>,
     /// See [`Shares::message_bytes_max`].
     pub(crate) message_bytes_max: usize,
+    /// See [`Shares::regions`].
+    pub(crate) region_memory_bytes_max: u64,
 }
 
 /// The reason a call failed.
@@ -223,6 +225,7 @@ impl Calls {
                 metrics: Metrics::default(),
                 activity: OnceLock::new(),
                 message_bytes_max: shares.message_bytes_max(),
+                region_memory_bytes_max: shares.regions,
             }),
         }
     }

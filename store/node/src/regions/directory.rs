@@ -16,6 +16,7 @@ use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use tinykv_process::memory::region_bytes;
 use tinykv_raft::{GroupHasher, GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
     LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StateMachine,
@@ -52,6 +53,12 @@ impl RegionView {
     pub fn followed_store(&self) -> Option<StoreId> {
         let leader = self.leader.filter(|it| *it != self.peer)?;
         Some(self.state.as_ref()?.region.peer(leader)?.store)
+    }
+
+    /// Returns the memory that the replica takes, in bytes.
+    fn memory_bytes(&self) -> u64 {
+        let region = self.region.as_ref();
+        region_bytes(region.map_or(0, |it| it.start.len() + it.end.len()))
     }
 }
 
@@ -342,9 +349,11 @@ impl Directory {
         let start = |view: &RegionView| view.state.as_ref().map(|s| s.region.start.clone());
         self.classify(&mut subsets, group, Some(&view));
         let new_start = start(&view);
+        subsets.memory_bytes += view.memory_bytes();
         let (entry, old_start) = match self.group(group) {
             Some(entry) => {
                 let old = entry.view.swap(Arc::new(view));
+                subsets.memory_bytes -= old.memory_bytes();
                 (entry, start(&old))
             }
             None => {
@@ -390,6 +399,7 @@ impl Directory {
         entry.reads.wake_readers();
         self.by_group.remove(&group);
         self.classify(&mut subsets, group, None);
+        subsets.memory_bytes -= view.memory_bytes();
         if let Some(state) = &view.state {
             self.by_start.remove(&(state.region.start.clone(), group));
         }

@@ -4,6 +4,9 @@
 //! resident memory. Near the budget, the process serves one large client request at a time, or
 //! small ones of the same total size, and the others wait. Memory then cannot grow much further,
 //! and requests make progress even if usage never drops.
+//!
+//! A store may start with more regions than their share holds. Waiting frees none of that memory, so it
+//! restricts the pools, but makes no request wait for memory to drop.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -49,7 +52,10 @@ pub struct MemoryMonitor {
     /// The resident size at which memory counts as low, in bytes.
     pressure_threshold: u64,
     resident: Arc<AtomicU64>,
-    is_low: Arc<watch::Sender<bool>>,
+    /// The memory of the regions beyond their share, in bytes.
+    regions_excess: Arc<AtomicU64>,
+    /// Whether memory is low even without `regions_excess`.
+    must_wait: Arc<watch::Sender<bool>>,
     waits: Counter,
     calls: MemoryPool,
     commands: MemoryPool,
@@ -62,7 +68,8 @@ impl MemoryMonitor {
             shares: *shares,
             pressure_threshold: shares.budget - (shares.budget / 8).max(HEADROOM_MIN),
             resident: Arc::default(),
-            is_low: Arc::new(watch::Sender::new(false)),
+            regions_excess: Arc::default(),
+            must_wait: Arc::new(watch::Sender::new(false)),
             commands: MemoryPool::new(usize::try_from(shares.commands).unwrap_or(usize::MAX)),
             waits: Counter::default(),
             calls: MemoryPool::new(usize::try_from(shares.calls).unwrap_or(usize::MAX)),
@@ -85,14 +92,22 @@ impl MemoryMonitor {
     }
 
     /// Spawns a task that samples the process's memory usage until `stop` is requested. It passes the size
-    /// that calls leave for the block cache to `resize_cache`.
-    pub fn watch(&self, tasks: &Tasks, stop: Stop, resize_cache: impl Fn(u64) + Send + 'static) {
+    /// that calls and `region_bytes` leave for the block cache to `resize_cache`.
+    pub fn watch(
+        &self,
+        tasks: &Tasks,
+        stop: Stop,
+        region_bytes: impl Fn() -> u64 + Send + 'static,
+        resize_cache: impl Fn(u64) + Send + 'static,
+    ) {
         allocator::tune_purge_delay(self.shares.budget);
         allocator::tune_page_reclaim(self.shares.budget);
         let memory = self.clone();
         tasks.spawn_long_running("memory", async move {
             let (mut statm, mut cache_bytes, mut was_tight) = (None, memory.shares.cache, false);
             while !stop.is_requested() {
+                let regions = region_bytes();
+                memory.record_regions(regions);
                 statm = statm.or_else(|| File::open(STATM).ok());
                 if let Some(resident) = statm.as_ref().and_then(read_resident) {
                     memory.record_resident(resident);
@@ -107,7 +122,7 @@ impl MemoryMonitor {
                     _ => {}
                 }
                 let excess = memory.resident().saturating_sub(memory.pressure_threshold);
-                let left = memory.shares.cache_beside(reserved + excess);
+                let left = memory.shares.cache_beside(reserved + regions + excess);
                 if std::mem::replace(&mut cache_bytes, left) != left {
                     resize_cache(left);
                 }
@@ -149,17 +164,29 @@ impl MemoryMonitor {
         self.resident() >= self.pressure_threshold
     }
 
-    /// Waits while memory is low. The caller must limit the time.
+    /// Waits while memory is low, unless only the excess of regions makes it so. The caller must limit the time.
     pub async fn wait_while_low(&self) {
-        let mut changes = self.is_low.subscribe();
+        let mut changes = self.must_wait.subscribe();
         // The sender lives as long as `self`.
-        let _ = changes.wait_for(|is_short| !is_short).await;
+        let _ = changes.wait_for(|must_wait| !must_wait).await;
     }
 
     /// Returns the time before which memory cannot become low.
     fn poll_interval(&self) -> Duration {
         let room = self.pressure_threshold.saturating_sub(self.resident());
         Duration::from_millis(room / GROWTH_MAX).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
+    }
+
+    /// Records the memory of the regions in bytes, and warns when it begins to exceed their share.
+    fn record_regions(&self, bytes: u64) {
+        let excess = bytes.saturating_sub(self.shares.regions);
+        if self.regions_excess.swap(excess, Ordering::Relaxed) == 0 && excess > 0 {
+            tracing::warn!(
+                regions_mib = bytes >> 20,
+                share_mib = self.shares.regions >> 20,
+                "the regions take more than their share of the memory: raise --memory, add a store, or merge regions"
+            );
+        }
     }
 
     /// Records a sample of the resident size in bytes, and restricts the pools if it is near the budget.
@@ -171,8 +198,10 @@ impl MemoryMonitor {
         self.calls.restrict(is_short.then_some((calls_max, room)));
         self.commands
             .restrict(is_short.then_some((COMMAND_BYTES_WHILE_LOW, usize::MAX)));
-        self.is_low
-            .send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
+        let must_wait =
+            resident >= self.pressure_threshold + self.regions_excess.load(Ordering::Relaxed);
+        self.must_wait
+            .send_if_modified(|was| std::mem::replace(was, must_wait) != must_wait);
     }
 }
 
@@ -195,7 +224,28 @@ fn read_resident(statm: &File) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn requests_do_not_wait_for_the_memory_of_excess_regions() {
+        let memory = MemoryMonitor::new(&Shares::from_budget(128 << 20));
+        // The share of the regions is 32 MiB, and memory is low from 96 MiB.
+        for (regions_mib, resident_mib, waits) in [
+            (32, 95, false),
+            (32, 96, true),
+            (160, 200, false),
+            (160, 224, true),
+            (0, 200, true),
+        ] {
+            memory.record_regions(regions_mib << 20);
+            memory.record_resident(resident_mib << 20);
+            let has_waited = memory.wait_while_low().now_or_never().is_none();
+            assert_eq!(has_waited, waits, "{regions_mib} of {resident_mib} MiB");
+            assert_eq!(memory.is_low(), resident_mib >= 96);
+        }
+    }
 
     #[test]
     fn the_resident_size_includes_a_large_allocation() {

@@ -106,7 +106,8 @@ impl Services {
         by_load: Thresholds,
     ) -> [(&'static str, PlatformFuture<'static, ()>); 9] {
         let shared = || StoreContext::clone(context);
-        let heartbeats = store::run(context.clone(), split_size, by_load);
+        let region_memory = self.calls().shared.region_memory_bytes_max;
+        let heartbeats = store::run(context.clone(), split_size, by_load, region_memory);
         let upkeep = feed::upkeep::run(shared(), self.feeds.clone());
         let deadlocks = deadlocks::run(shared(), self.mvcc.clone());
         [

@@ -19,12 +19,19 @@ pub(super) struct Subsets {
     led: BTreeSet<GroupId>,
     leaderless: BTreeSet<GroupId>,
     needing_upkeep: BTreeSet<GroupId>,
+    /// The sum of [`RegionView::memory_bytes`] over all groups.
+    pub(super) memory_bytes: u64,
 }
 
 impl Directory {
     /// Returns the number of groups.
     pub fn count(&self) -> usize {
         self.subsets.lock().all.len()
+    }
+
+    /// Returns the memory that all groups take, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.subsets.lock().memory_bytes
     }
 
     /// Returns the number of groups that this node leads.
@@ -91,6 +98,7 @@ impl Directory {
         let (subsets, mut expected) = (self.subsets.lock(), Subsets::default());
         for entry in &self.by_group {
             self.classify(&mut expected, entry.group, Some(&entry.view()));
+            expected.memory_bytes += entry.view().memory_bytes();
         }
         *subsets == expected
     }

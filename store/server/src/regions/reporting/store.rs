@@ -33,8 +33,14 @@ const UNREACHABLE_MAX: usize = 32;
 /// Sends heartbeats until the store stops. The last one announces the shutdown.
 ///
 /// Besides its statistics, a heartbeat carries this store's split thresholds, so that placement
-/// does not merge regions that would be split again.
-pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thresholds) {
+/// does not merge regions that would be split again. It also carries the memory that its
+/// regions may take.
+pub(crate) async fn run(
+    context: RegionsContext,
+    split_size: u64,
+    by_load: Thresholds,
+    region_memory_bytes_max: u64,
+) {
     let platform = context.platform.as_ref();
     let started = platform.env().wall_clock();
     let mut interval = INTERVAL.min(context.intervals.store_heartbeat_max);
@@ -90,7 +96,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             cpu: *context.cpu_use.lock(),
             snapshot_bytes: platform.stats().snapshot_bytes,
             raised_fence: context.cluster.role.raised_fence(),
-            region_memory_bytes_max: 0,
+            region_memory_bytes_max,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
