@@ -212,6 +212,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             bytes_per_s: heartbeat.region_split_flow,
         },
         snapshot_bytes: heartbeat.snapshot_bytes,
+        region_memory_bytes_max: heartbeat.region_memory_bytes_max,
         network: heartbeat.network.as_ref().map(network::network_from_proto),
         unreached: unreachable_from_proto(&heartbeat.unreachable_stores),
         feeds: heartbeat.feeds.as_ref().map(feeds::feed_stats_from_proto),

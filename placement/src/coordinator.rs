@@ -27,6 +27,7 @@ mod tombstones;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
@@ -34,9 +35,9 @@ use crate::schedule::{
     Action, CancelCause, Decision, DrainBacklog, EndedOperator, ManualRefusal, ManualRequest,
     Operator, OperatorIds, OperatorOutcome, Order, Progress, Rule, Step, backlog, decide, plan,
 };
-use crate::schedule::{Cluster, ClusterModel, LoadSplit, LoadSplits, WINDOW_REGIONS};
+use crate::schedule::{Cluster, ClusterModel, LoadSplit, LoadSplits, NoMemory, WINDOW_REGIONS};
 use crate::state::{Settings, State};
-use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
+use crate::view::{ClusterView, Purpose, RegionReport, StaleTerm, StoreState, StoreStats};
 
 pub use drains::DrainProgress;
 pub use history::{CancelRefusal, OperatorRef, OperatorSelector};
@@ -190,6 +191,18 @@ impl Coordinator {
         let mut heard = self.advance_operators(&[id], removed, state.settings(), now);
         heard.changed |= changed;
         Ok(heard)
+    }
+
+    /// See [`ClusterModel::permit_split`].
+    pub(crate) fn permit_split(
+        &mut self,
+        region: &Region,
+        keys: &[Bytes],
+        purpose: Purpose,
+        settings: &Settings,
+        now: Duration,
+    ) -> Result<(), NoMemory> {
+        self.view.permit_split(region, keys, purpose, settings, now)
     }
 
     /// Handles a split. All of its `parts` are already in the routes of `state`.

@@ -158,6 +158,11 @@ impl Collector for Metrics {
                 view.stores_out_of_space().count(),
             ),
             (
+                "tinykv_placement_stores_out_of_region_memory",
+                "Stores whose regions take over 95 % of their share of the memory.",
+                view.stores_out_of_region_memory().count(),
+            ),
+            (
                 "tinykv_placement_stores_down",
                 "Stores silent beyond down_after_ms.",
                 down,

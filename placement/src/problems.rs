@@ -1,5 +1,6 @@
 //! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
+mod crowding;
 mod kind;
 mod redundancy;
 mod shortages;
@@ -18,6 +19,7 @@ use crate::network::id_of;
 use crate::rules::RuleSummary;
 use crate::view::StoreState;
 
+pub use crowding::region_memory_problems;
 pub use kind::ProblemKind;
 pub use redundancy::redundancy_problems;
 pub use shortages::{explains_disk_errors, remedy, shortage_problems};
@@ -86,7 +88,8 @@ impl Problem {
     /// outlast a complete start.
     pub fn is_about_data(&self) -> bool {
         use ProblemKind::{
-            Archive, Backup, Copies, Damage, Different, Drain, Host, Irreparable, Rule, Task,
+            Archive, Backup, Copies, Crowded, Damage, Different, Drain, Host, Irreparable, Rule,
+            Task,
         };
         matches!(
             self.kind,
@@ -99,6 +102,7 @@ impl Problem {
                 | Rule
                 | Drain
                 | Copies
+                | Crowded
                 | Host
         )
     }
@@ -177,6 +181,8 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             "region list --incomplete",
         ));
     }
+    problems.extend(crowding::repair_problem(overview));
+    problems.extend(region_memory_problems(overview));
     problems.extend(data_problems(overview));
     problems.extend(operator_problem(overview));
     problems.extend(redundancy_problems(overview));

@@ -39,6 +39,10 @@ pub enum ProblemKind {
     Damage,
     /// Regions lack a leader or replicas.
     Replicas,
+    /// No store has space or memory for replicas that regions lack.
+    Repair,
+    /// A store's regions have used up their share of its memory.
+    Crowded,
     /// There are fewer stores than `replica_count`.
     Copies,
     /// One of several hosts has the majority of a region.
@@ -71,7 +75,10 @@ impl ProblemKind {
             Self::Stores | Self::Bootstrap | Self::Member | Self::Unready => {
                 "a-process-is-down-or-not-ready"
             }
-            Self::Silent | Self::Replicas | Self::Drain | Self::Rule => "regions-are-degraded",
+            Self::Silent | Self::Replicas | Self::Repair | Self::Drain | Self::Rule => {
+                "regions-are-degraded"
+            }
+            Self::Crowded => "a-store-has-too-many-regions",
             Self::Copies | Self::Host => "one-host-must-not-fail",
             Self::Unheard | Self::Unreachable => "a-peer-is-unreachable",
             Self::Full => "a-disk-is-full",

@@ -6,16 +6,18 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
+use super::memory::{NoMemory, PendingMemory};
 use super::operator::replicas_copied;
 use super::{Action, ClusterModel, Decision, Operator, Rejection, Step};
-use crate::view::{Purpose, RegionView};
+use crate::view::{Purpose, RegionView, replica_memory_bytes};
 
-/// The peers being added to each store, checked against its limit and its room.
+/// The peers being added to each store, checked against its limit, its room and its memory.
 pub(super) struct PendingAdditions<'a> {
     cluster: Cluster<'a>,
     purpose: Purpose,
     counts: BTreeMap<StoreId, u32>,
     bytes: BTreeMap<StoreId, u64>,
+    memory: PendingMemory<'a>,
 }
 
 impl<'a> PendingAdditions<'a> {
@@ -48,6 +50,7 @@ impl<'a> PendingAdditions<'a> {
             purpose,
             counts,
             bytes,
+            memory: PendingMemory::new(cluster, planned),
         }
     }
 
@@ -55,6 +58,7 @@ impl<'a> PendingAdditions<'a> {
     pub(super) fn add(&mut self, store: StoreId, region: &RegionView) {
         *self.counts.entry(store).or_default() += 1;
         *self.bytes.entry(store).or_default() += region.stats.size_bytes;
+        self.memory.add_replica(store, &region.region);
     }
 
     /// Returns the [room](crate::view::StoreView::room) that remains after the additions.
@@ -68,18 +72,30 @@ impl<'a> PendingAdditions<'a> {
         room.saturating_sub_unsigned(self.bytes.get(&store).copied().unwrap_or(0))
     }
 
-    /// Returns whether the store has room for a replica of the region.
+    /// Returns whether the store has room and memory for a replica of the region.
     pub(super) fn fits(&self, store: StoreId, region: &RegionView) -> bool {
+        self.fits_disk(store, region) && self.check_memory(store, region).is_ok()
+    }
+
+    /// Checks that the store has memory for a replica of the region.
+    pub(super) fn check_memory(&self, store: StoreId, region: &RegionView) -> Result<(), NoMemory> {
+        let bytes = replica_memory_bytes(&region.region);
+        self.memory.check(store, bytes, self.purpose)
+    }
+
+    fn fits_disk(&self, store: StoreId, region: &RegionView) -> bool {
         self.room(store, self.purpose) >= region.stats.size_bytes.cast_signed()
             || planted(Mutant::RoomIgnored)
     }
 
     /// Returns the reason if the store cannot take a replica of the region now.
     pub(super) fn why_refused(&self, store: StoreId, region: &RegionView) -> Option<Rejection> {
-        if self.fits(store, region) {
-            self.why_at_limit(store)
-        } else {
+        if !self.fits_disk(store, region) {
             Some(Rejection::NoRoom)
+        } else if self.check_memory(store, region).is_err() {
+            Some(Rejection::NoMemory)
+        } else {
+            self.why_at_limit(store)
         }
     }
 

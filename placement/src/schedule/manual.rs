@@ -19,6 +19,7 @@ use super::ClusterModel;
 use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
+use super::memory::{PendingMemory, split_bytes};
 use super::operator::PEERS_MAX;
 use super::reason::{Fact, Reason, Rule};
 use super::{Action, Decision};
@@ -176,6 +177,8 @@ impl RequestChecker<'_> {
             }
         }
         self.check_replicas(self.region, usize::MAX)?;
+        let memory = PendingMemory::new(self.cluster, &[]);
+        memory.check_split(region, split_bytes(keys), Purpose::Balance)?;
         Ok(Action::Split {
             keys: keys.to_vec(),
         })
@@ -303,7 +306,7 @@ impl RequestChecker<'_> {
             return Err(ManualRefusal::StoreStopping { store });
         }
         self.check_space(store)?;
-        self.check_room(store)?;
+        self.check_room(store, Purpose::Required)?;
         self.check_rule(store, |it| match leaving {
             // The replacement of a failed peer comes before a preference.
             Some(peer) if self.is_healthy(peer) => it.rule_allows_move(self.region, peer, store),
@@ -354,19 +357,16 @@ impl RequestChecker<'_> {
         }
     }
 
-    fn check_room(&self, store: StoreId) -> Result<(), ManualRefusal> {
-        let additions = PendingAdditions::new(self.cluster, &[], Purpose::Required);
+    fn check_room(&self, store: StoreId, purpose: Purpose) -> Result<(), ManualRefusal> {
+        let additions = PendingAdditions::new(self.cluster, &[], purpose);
+        additions.check_memory(store, self.region)?;
         if additions.fits(store, self.region) {
             return Ok(());
         }
         Err(ManualRefusal::NoRoom {
             store,
             needed_mib: self.region.stats.size_bytes.div_ceil(1 << 20),
-            room_mib: additions
-                .room(store, Purpose::Required)
-                .max(0)
-                .cast_unsigned()
-                >> 20,
+            room_mib: additions.room(store, purpose).max(0).cast_unsigned() >> 20,
         })
     }
 

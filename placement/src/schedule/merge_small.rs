@@ -75,7 +75,7 @@ impl<'a> Merger<'a> {
             examined: 0,
             busy: planned.iter().map(|decision| decision.region).collect(),
             merges: BTreeMap::new(),
-            additions: PendingAdditions::new(cluster, planned, Purpose::Required),
+            additions: PendingAdditions::new(cluster, planned, Purpose::Merge),
             heat: HotThreshold::new(cluster),
             locations: Locations::new(cluster),
             splits: lowest_split_thresholds(cluster.view),

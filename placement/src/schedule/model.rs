@@ -1,8 +1,12 @@
 //! The scheduler's input: the view of the cluster, and the operators that are changing it.
 
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use tinykv_raft::GroupId;
+
+use super::memory::SplitPermit;
 use super::patrol::Patrol;
 use super::{Cluster, Operators};
 use crate::state::Settings;
@@ -15,6 +19,8 @@ pub struct ClusterModel {
     /// The running operators. By construction, each region has at most one.
     pub operators: Operators,
     pub(super) patrol: Patrol,
+    /// The recent splits that stores have begun by themselves or for a client.
+    pub(super) split_permits: BTreeMap<GroupId, SplitPermit>,
 }
 
 impl ClusterModel {
@@ -24,6 +30,7 @@ impl ClusterModel {
             view,
             operators: Operators::default(),
             patrol: Patrol::default(),
+            split_permits: BTreeMap::new(),
         }
     }
 

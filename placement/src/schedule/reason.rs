@@ -234,6 +234,8 @@ pub enum Rejection {
     NoSpace,
     /// The region would leave the store too little free space.
     NoRoom,
+    /// The store has too little memory for another region.
+    NoMemory,
     /// The store has reached its limit of concurrent peer additions.
     AdditionLimit,
     /// The store has reached its addition limit, which is reduced because it is or recently was
@@ -291,6 +293,7 @@ impl fmt::Display for Rejection {
             Rejection::Avoided => f.write_str("an operator recently got stuck on it"),
             Rejection::NoSpace => f.write_str("no space on its disk"),
             Rejection::NoRoom => f.write_str("too little room on its disk"),
+            Rejection::NoMemory => f.write_str("too little memory for another region"),
             Rejection::AdditionLimit => f.write_str("enough peers are being added to it"),
             Rejection::Slow(score) => {
                 write!(

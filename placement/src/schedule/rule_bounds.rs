@@ -6,9 +6,11 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 
 use super::cluster::Cluster;
+use super::memory::{PendingMemory, split_bytes};
 use super::reason::{Fact, Reason, Rule};
 use super::store_loads::collect_decisions;
 use super::{Action, Decision, SPLIT_KEYS_MAX};
+use crate::view::Purpose;
 
 /// Maximum number of concurrent splits.
 const SPLITS_MAX: usize = 4;
@@ -29,6 +31,7 @@ pub(super) fn split(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
                 .push(bound.clone());
         }
     }
+    let mut memory = PendingMemory::new(cluster, planned);
     let mut decisions = missing.into_iter().filter_map(|(id, mut keys)| {
         let known = &cluster.view.regions[&id];
         // A dead store must not delay a rule, so the region need not be settled.
@@ -37,7 +40,16 @@ pub(super) fn split(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
             && !cluster.lacks_majority(known)
             && cluster.first_damaged(known).is_none();
         keys.truncate(SPLIT_KEYS_MAX);
-        is_ready.then(|| Decision {
+        let (region, bytes) = (&known.region, split_bytes(&keys));
+        if !is_ready
+            || memory
+                .check_split(region, bytes, Purpose::Required)
+                .is_err()
+        {
+            return None;
+        }
+        memory.add_split(region, bytes);
+        Some(Decision {
             region: id,
             epoch: known.region.epoch,
             reason: Reason::new(

@@ -1,9 +1,9 @@
-//! Checks whether the stores have the labels and the room for the replicas that regions still need.
+//! Checks whether the stores have the labels, the room and the memory for the replicas that regions still need.
 //!
 //! Each missing replica is assigned to the allowed store with the most room. A store that is only briefly
 //! silent or busy counts as available, so the result changes with the cluster and not with the moment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use tinykv_raft::PeerId;
@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::locations::Locations;
 use super::store_bytes::to_mib;
 use crate::state::StoreLifecycle;
-use crate::view::{Purpose, RegionView, StoreState};
+use crate::view::{Purpose, RegionView, StoreState, replica_memory_bytes};
 
 /// The new replicas that no store can take. `Display` gives a clause with the figures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,8 +22,10 @@ pub(crate) struct Shortfall {
     without_store: u64,
     /// The number that labels exclude from the remaining stores.
     without_labels: u64,
-    /// The number for which the allowed stores have no room.
+    /// The number for which the allowed stores have no room, on their disks or in their memory.
     pub(crate) without_room: u64,
+    /// The part of `without_room` for which they have no memory.
+    without_memory: u64,
     /// The size of the new replicas that labels allow, and the part of it that fits.
     needed_bytes: u64,
     placed_bytes: u64,
@@ -57,17 +59,22 @@ impl Cluster<'_> {
                 *id,
             )
         }));
+        let memory_room = |id: StoreId| (id, self.view.region_memory(id).room(purpose));
+        let mut memory = BTreeMap::from_iter(rooms.iter().map(|(_, id)| memory_room(*id)));
         let (locations, mut shortfall) = (Locations::new(self), Shortfall::default());
         for region in regions {
             let (mut peers, size) = (region.region.peers.clone(), region.stats.size_bytes);
             peers.retain(|it| stays(it.store) && self.is_allowed(region, it.store));
+            let memory_bytes = replica_memory_bytes(&region.region);
             for _ in peers.len()..self.view.voters_wanted(region) as usize {
-                let best = rooms.iter().copied().rfind(|(_, store)| {
+                let mut allowed = rooms.iter().copied().rev().filter(|(_, store)| {
                     peers.iter().all(|it| it.store != *store)
                         && self.is_allowed(region, *store)
                         && !locations.is_too_close(*store, peers.iter().copied())
                 });
-                let Some((room, store)) = best else {
+                let has_memory = |store: &StoreId| memory[store] >= memory_bytes;
+                let best = allowed.clone().find(|(_, store)| has_memory(store));
+                let Some((room, store)) = best.or_else(|| allowed.next()) else {
                     if rooms.len() > peers.len() {
                         shortfall.without_labels += 1;
                     } else {
@@ -77,9 +84,13 @@ impl Cluster<'_> {
                 };
                 peers.push(Peer::voter(PeerId(0), store));
                 shortfall.needed_bytes += size;
-                if room < size.cast_signed() {
+                if best.is_none() {
+                    shortfall.without_room += 1;
+                    shortfall.without_memory += 1;
+                } else if room < size.cast_signed() {
                     shortfall.without_room += 1;
                 } else {
+                    memory.entry(store).and_modify(|it| *it -= memory_bytes);
                     shortfall.placed_bytes += size;
                     rooms.remove(&(room, store));
                     rooms.insert((room.saturating_sub_unsigned(size), store));
@@ -87,6 +98,22 @@ impl Cluster<'_> {
             }
         }
         shortfall
+    }
+
+    /// Returns the reason why no store has room for replicas that regions lack, or an empty string.
+    pub(crate) fn repair_obstacle(self) -> String {
+        let regions = self.view.regions.values();
+        let incomplete = regions.filter(|it| !self.is_complete(it) && !self.lacks_majority(it));
+        let shortfall = self.shortfall(incomplete, None, Purpose::Required);
+        if shortfall.without_room == 0 {
+            return String::new();
+        }
+        let of_room = Shortfall {
+            without_store: 0,
+            without_labels: 0,
+            ..shortfall
+        };
+        of_room.to_string()
     }
 
     /// Returns the shortfall of a store's regions without that store.
@@ -106,6 +133,11 @@ impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.without_store, self.without_labels, self.without_room) {
             (0, 0, 0) => Ok(()),
+            (0, 0, _) if self.without_memory > 0 => write!(
+                f,
+                "no allowed store has enough --memory for {} of the new replicas",
+                self.without_memory
+            ),
             (0, 0, _) => write!(
                 f,
                 "the new replicas need {} MiB, and the stores that may take them have room for {} MiB",

@@ -11,6 +11,7 @@ mod heat;
 mod isolation;
 mod large;
 mod manual;
+mod memory;
 mod merging;
 mod operator_steps;
 mod placement_rules;

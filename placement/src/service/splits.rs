@@ -9,10 +9,12 @@ use super::{Service, error_header, refusal_header, unavailable};
 use crate::convert::{region_from_proto, split_ids_to_proto};
 use crate::schedule::SPLIT_KEYS_MAX;
 use crate::state::Reply;
+use crate::view::Purpose;
 
 impl Service {
     /// Allocates ids for the regions and peers of a split. The region must be at least as new as
-    /// its route. Placement learns only from a later report whether the split was executed.
+    /// its route, and its stores must have memory for the parts. Placement learns only from a later
+    /// report whether the split was executed.
     pub(super) async fn split_ids(
         &self,
         message: pdpb::AskBatchSplitRequest,
@@ -31,6 +33,10 @@ impl Service {
             .ok_or_else(|| "the request names no region".to_owned())
             .and_then(region_from_proto)
             .map_err(Status::invalid_argument)?;
+        let purpose = match message.reason() {
+            pdpb::SplitReason::Size => Purpose::Required,
+            pdpb::SplitReason::Admin | pdpb::SplitReason::Load => Purpose::Balance,
+        };
         let keys = match self.adjust_split_keys(&region, message.split_keys) {
             Ok(keys) => keys,
             Err(sentence) => {
@@ -63,6 +69,13 @@ impl Service {
             Err((kind, sentence)) => return refuse(error_header(header, kind, sentence)),
             Ok(Err(reason)) => return refuse(refusal_header(header, &reason)),
             Ok(Ok(())) => {}
+        }
+        let (settings, now) = (*self.group().state().read().settings(), self.group().now());
+        let permitted = leadership
+            .update_coordinator(|it| it.permit_split(&region, &keys, purpose, &settings, now));
+        if let Err(refusal) = permitted {
+            let kind = pdpb::ErrorType::InvalidValue;
+            return refuse(error_header(header, kind, refusal.to_string()));
         }
         let peers = region.peers.len();
         let wanted = count.saturating_mul(u32::try_from(peers + 1).unwrap_or(u32::MAX));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, PeerDigest, RegionEpoch, StoreId};
 
-use super::{Counts, RegionView};
+use super::{Counts, RegionView, replica_memory_bytes};
 
 /// All regions. It is read as a map by id, and changed only by methods that maintain its indexes.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,7 @@ struct Indexes {
     by_store: BTreeMap<StoreId, BTreeSet<GroupId>>,
     leader_counts: BTreeMap<StoreId, u32>,
     store_bytes: BTreeMap<StoreId, u64>,
+    store_memory_bytes: BTreeMap<StoreId, u64>,
     digests: BTreeMap<StoreId, PeerDigest>,
     /// The regions with work, by its binary logarithm, which seldom changes.
     by_work: BTreeSet<(u32, GroupId)>,
@@ -39,6 +40,7 @@ struct Entry {
     epoch: RegionEpoch,
     leader: Option<StoreId>,
     bytes: u64,
+    memory_bytes: u64,
     /// The work of the leader and of each follower.
     work_kib: [u32; 2],
 }
@@ -132,6 +134,12 @@ impl RegionTable {
         self.indexes().store_bytes.get(&store).copied().unwrap_or(0)
     }
 
+    /// Returns the memory that the store's peers take, in bytes.
+    pub(super) fn store_memory_bytes(&self, store: StoreId) -> u64 {
+        let by_store = &self.indexes().store_memory_bytes;
+        by_store.get(&store).copied().unwrap_or(0)
+    }
+
     /// Returns the last reported work of all leaders, in KiB per second.
     pub fn leader_work_kib(&self) -> u64 {
         self.indexes().leader_work_kib
@@ -220,6 +228,7 @@ impl Indexes {
     fn replace(&mut self, id: GroupId, old: Entry, new: Entry) {
         if (&old.start, &old.peers, old.epoch, old.leader)
             != (&new.start, &new.peers, new.epoch, new.leader)
+            || old.memory_bytes != new.memory_bytes
         {
             self.remove(id, old);
             self.add(id, new);
@@ -275,6 +284,7 @@ impl Indexes {
                 .or_default()
                 .add(id, peer, entry.epoch);
             self.by_store.entry(store).or_default().insert(id);
+            *self.store_memory_bytes.entry(store).or_default() += entry.memory_bytes;
         }
         if let Some(store) = entry.leader {
             *self.leader_counts.entry(store).or_default() += 1;
@@ -294,6 +304,7 @@ impl Indexes {
                 .or_default()
                 .remove(id, peer, entry.epoch);
             self.by_store.entry(store).or_default().remove(&id);
+            *self.store_memory_bytes.entry(store).or_default() -= entry.memory_bytes;
         }
         if let Some(store) = entry.leader {
             *self.leader_counts.entry(store).or_default() -= 1;
@@ -309,6 +320,7 @@ impl Entry {
             epoch: known.region.epoch,
             leader: known.leader.map(|it| it.store),
             bytes: known.stats.size_bytes,
+            memory_bytes: replica_memory_bytes(&known.region),
             work_kib: known.flow.last_work().kib(),
         }
     }

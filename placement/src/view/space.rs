@@ -13,15 +13,18 @@ const QUOTA_MEMORY: Duration = Duration::from_secs(3600);
 /// Time for which a heartbeat's figures take precedence over those of one that was sent earlier.
 const REORDERING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The purpose of a new replica. It determines the free space that the store must keep.
+/// The purpose of a new replica. It determines the space and the memory that the store must keep free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A repair, a drain, a merge or a manual move.
+    /// A repair, a drain, a manual move, or a split by size.
     Required,
+    /// A move to the stores of the neighbour that will absorb the region.
+    Merge,
     /// An administrator's plan, during which data still grows.
     Planned,
     /// The relief of a low store, or a better location.
     Relief,
+    /// A move or a split that only spreads keys or load.
     Balance,
 }
 
@@ -78,7 +81,7 @@ impl StoreView {
             return i64::MAX;
         };
         free - match purpose {
-            Purpose::Required => (capacity / 20).min(8 * reserve),
+            Purpose::Required | Purpose::Merge => (capacity / 20).min(8 * reserve),
             Purpose::Planned => capacity / 20,
             Purpose::Relief => low_mark(capacity, reserve) * 5 / 4,
             Purpose::Balance => low_mark(capacity, reserve) * 2,

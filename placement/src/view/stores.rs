@@ -101,6 +101,8 @@ pub struct StoreStats {
     pub space: Option<SpaceStats>,
     /// The number of its replicas.
     pub regions: u32,
+    /// The memory that its replicas may take, in bytes; 0 if it is unknown.
+    pub region_memory_bytes_max: u64,
     /// Whether the store refuses new data at this moment, because its disk is nearly full.
     pub is_busy: bool,
     /// Whether the store's disk has no room for writes.

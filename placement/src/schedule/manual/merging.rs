@@ -10,7 +10,7 @@ use crate::schedule::locations::Locations;
 use crate::schedule::merging::{
     combined_size, has_split_headroom, lowest_split_thresholds, required_moves, shared_boundary,
 };
-use crate::view::RegionView;
+use crate::view::{Purpose, RegionView};
 
 impl RequestChecker<'_> {
     /// Checks a merge into `target`. All peers of both regions must be healthy, because all of the
@@ -69,7 +69,7 @@ impl RequestChecker<'_> {
         );
         for (_, to) in moves {
             self.check_up(to)?;
-            self.check_room(to)?;
+            self.check_room(to, Purpose::Merge)?;
             self.check_rule(to, |it| it.is_allowed(source, to))?;
         }
         Ok(Action::Merge { target })

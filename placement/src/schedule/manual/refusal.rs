@@ -8,8 +8,8 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::StoreId;
 
 use super::SPLIT_KEYS_MAX;
-use crate::schedule::Rule;
 use crate::schedule::operator::PEERS_MAX;
+use crate::schedule::{NoMemory, Rule};
 use crate::state::Level;
 use crate::view::StoreState;
 
@@ -136,6 +136,9 @@ pub enum ManualRefusal {
         /// The store's room for replicas.
         room_mib: u64,
     },
+    /// A store has no memory for the new replicas.
+    #[error(transparent)]
+    NoMemory(#[from] NoMemory),
     /// Leaders are being evicted from the store.
     #[error(
         "store {store} may not have leaders: name another store, or end that with \

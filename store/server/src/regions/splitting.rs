@@ -132,7 +132,7 @@ pub enum SplitError {
 }
 
 impl SplitError {
-    /// Returns whether the request can never succeed, and so deserves an operator's attention.
+    /// Returns whether repeating the request cannot help, so that it deserves an operator's attention.
     fn is_permanent(&self) -> bool {
         matches!(
             self,
@@ -145,6 +145,10 @@ impl SplitError {
                 | SplitError::KeptTogether(_)
                 | SplitError::Engine(_)
                 | SplitError::WrongIdCount { .. }
+                | SplitError::Placement(CallError::Refused {
+                    kind: pdpb::ErrorType::InvalidValue,
+                    ..
+                })
                 | SplitError::Refused(Refusal::Split(_))
         )
     }
