@@ -13,7 +13,8 @@
 //!
 //! A region is merged into the neighbour that requires fewer peer moves, or else into the smaller
 //! one. Concurrent merges are limited to one per region, `merge_limit` in total and
-//! `merges_per_store_max` per store.
+//! `merges_per_store_max` per store. The merge of a tiny region counts an eighth, because it mostly waits
+//! for messages. Thousands of empty regions thus merge within minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +28,15 @@ use super::heat::HotThreshold;
 use super::locations::Locations;
 use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds, required_moves};
 use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
-use super::store_loads::{collect_decisions, why_ineligible};
+use super::store_loads::why_ineligible;
 use super::{Action, Decision};
 use crate::view::{Purpose, RegionView, SplitThresholds, StoreState};
+
+/// A region is tiny below this size in bytes.
+const TINY_BYTES: u64 = 1 << 20;
+
+/// The weight of a merge against the limits. That of a tiny region is 1.
+const MERGE_WEIGHT: usize = 8;
 
 /// Plans at most `room` merges, skipping the regions in `planned`.
 pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
@@ -41,7 +48,13 @@ pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
         return Vec::new();
     }
     let mut merger = Merger::new(cluster, planned);
-    collect_decisions(cluster, Rule::MergeSmall, max, room, || merger.next())
+    let weight_max = cluster.scale(max) * MERGE_WEIGHT;
+    let next = || {
+        (merger.weight < weight_max)
+            .then(|| merger.next())
+            .flatten()
+    };
+    std::iter::from_fn(next).take(room).collect()
 }
 
 /// The cost of a merge: the number of peer moves, then the target's size in bytes.
@@ -55,8 +68,10 @@ struct Merger<'a> {
     examined: usize,
     /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
-    /// Number of merges that involve each store.
-    merges: BTreeMap<StoreId, u32>,
+    /// The weight of this rule's merges that make progress.
+    weight: usize,
+    /// The weight of all merges that involve each store.
+    merges: BTreeMap<StoreId, usize>,
     additions: PendingAdditions<'a>,
     heat: HotThreshold,
     locations: Locations<'a>,
@@ -74,6 +89,7 @@ impl<'a> Merger<'a> {
             regions,
             examined: 0,
             busy: planned.iter().map(|decision| decision.region).collect(),
+            weight: 0,
             merges: BTreeMap::new(),
             additions: PendingAdditions::new(cluster, planned, Purpose::Merge),
             heat: HotThreshold::new(cluster),
@@ -86,6 +102,11 @@ impl<'a> Merger<'a> {
                     [operator.region, target].map(|id| cluster.view.regions.get(&id))
             {
                 merger.record_merge(source, target);
+                if operator.reason.rule == Rule::MergeSmall
+                    && operator.stuck_for(cluster.now).is_none()
+                {
+                    merger.weight += merge_weight(source);
+                }
             }
         }
         merger
@@ -95,7 +116,10 @@ impl<'a> Merger<'a> {
     fn next(&mut self) -> Option<Decision> {
         while let Some(source) = self.regions.get(self.examined).copied() {
             self.examined += 1;
-            if self.why_ineligible(source).is_none()
+            // While merges run, most plans find the stores at their limit. That check is the cheapest.
+            let mut peers = source.region.peers.iter();
+            if !peers.any(|it| self.is_full(it.store))
+                && self.why_ineligible(source).is_none()
                 && let Some(decision) = self.merge(source)
             {
                 return Some(decision);
@@ -134,6 +158,7 @@ impl<'a> Merger<'a> {
             self.additions.add(to, source);
         }
         self.record_merge(source, target);
+        self.weight += merge_weight(source);
         let target = target.region.id;
         self.busy.extend([source.region.id, target]);
         Some(Decision {
@@ -261,13 +286,21 @@ impl<'a> Merger<'a> {
 
     fn record_merge(&mut self, source: &RegionView, target: &RegionView) {
         for store in self.involved_stores(source, target) {
-            *self.merges.entry(store).or_default() += 1;
+            *self.merges.entry(store).or_default() += merge_weight(source);
         }
     }
 
     fn is_full(&self, store: StoreId) -> bool {
         let merges = self.merges.get(&store).copied().unwrap_or_default();
-        merges >= self.cluster.settings.merges_per_store_max
+        merges >= self.cluster.settings.merges_per_store_max as usize * MERGE_WEIGHT
+    }
+}
+
+fn merge_weight(source: &RegionView) -> usize {
+    if source.has_current_stats && source.stats.size_bytes < TINY_BYTES {
+        1
+    } else {
+        MERGE_WEIGHT
     }
 }
 

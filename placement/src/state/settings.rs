@@ -42,7 +42,7 @@ pub struct Settings {
     /// for it gets no replica either. The region stays short of a replica instead.
     pub isolation_level: Option<Level>,
     /// Maximum number of concurrent merges of small regions per 16 stores. 0 allows only manual
-    /// merges.
+    /// merges. That of a region below 1 MiB counts an eighth.
     pub merge_limit: u32,
     /// Maximum number of those merges that involve one store.
     pub merges_per_store_max: u32,

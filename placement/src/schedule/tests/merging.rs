@@ -406,6 +406,20 @@ fn merges_are_limited_per_cluster_and_per_store() {
 }
 
 #[test]
+fn eight_merges_of_tiny_regions_count_as_one() {
+    let mut world = small(3);
+    world.settings.leader_difference_max = 1_000;
+    for id in 1..=200 {
+        world.region(id, &[1, 2, 3]);
+    }
+    assert_eq!(merges(&world).len(), 32);
+    world.settings.merge_limit = 2;
+    assert_eq!(merges(&world).len(), 16);
+    world.admit();
+    assert_eq!(merges(&world), [""; 0], "running merges count");
+}
+
+#[test]
 fn merges_do_not_cross_keyspace_edges_or_gaps() {
     let mut world = small(3);
     let edge = Bytes::from(tinykv_keys::bootstrap_edges()[0].as_bytes().to_vec());
