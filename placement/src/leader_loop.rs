@@ -41,6 +41,13 @@ const LEASE_POLL: Duration = Duration::from_millis(15);
 /// It is well below the time within which the timestamp bound must be raised.
 const IDLE_TICK: Duration = Duration::from_millis(250);
 
+/// A plan is followed by a pause of this multiple of its duration. It blocks heartbeats, and each of those may
+/// call for another plan, so without the pause a busy leader would hardly read them.
+const PLAN_PAUSE_FACTOR: u32 = 4;
+
+/// The longest such pause. A plan may seem to take long because the process was stopped.
+const PLAN_PAUSE_MAX: Duration = Duration::from_secs(2);
+
 /// Timeout for the founding members' responses. After it, the cluster starts at the first version.
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -252,7 +259,7 @@ impl LeaderLoop {
         // Subscribe before the first read, so that no change is missed.
         let mut changes = self.group.platform().watch_peer();
         let mut known_leader = self.group.known_leader();
-        let mut pace = Activity::InProgress;
+        let (mut pace, mut next_plan_at) = (Activity::InProgress, Duration::ZERO);
         while !stop.is_requested() {
             tokio::select! {
                 biased;
@@ -266,7 +273,7 @@ impl LeaderLoop {
             let current = self.current.load_full();
             pace = match current {
                 Some(leadership) if known_leader.leads && known_leader.term == leadership.term => {
-                    self.run_tick(&leadership).await
+                    self.run_tick(&leadership, &mut next_plan_at).await
                 }
                 Some(leadership) => {
                     self.end_leadership(&leadership);
@@ -495,7 +502,7 @@ impl LeaderLoop {
         self.leader_changes.send_modify(|turns| *turns += 1);
     }
 
-    async fn run_tick(&self, leadership: &Leadership) -> Activity {
+    async fn run_tick(&self, leadership: &Leadership, next_plan_at: &mut Duration) -> Activity {
         let mut pace = Activity::Idle;
         self.log_clock_skew();
         self.record_clock_lag(leadership).await;
@@ -511,7 +518,14 @@ impl LeaderLoop {
         self.maybe_raise_safe_point(leadership, &settings, now)
             .await;
         self.retire_drained(leadership, now).await;
-        for decision in leadership.plan_if_due(&settings, now) {
+        let began_at = self.group.now();
+        if began_at < *next_plan_at {
+            return Activity::InProgress;
+        }
+        let decisions = leadership.plan_if_due(&settings, now);
+        let ended_at = self.group.now();
+        *next_plan_at = ended_at + ((ended_at - began_at) * PLAN_PAUSE_FACTOR).min(PLAN_PAUSE_MAX);
+        for decision in decisions {
             let ids = match self.operator_ids(leadership).await {
                 Ok(ids) => ids,
                 Err(error) => {

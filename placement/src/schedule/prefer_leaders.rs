@@ -121,6 +121,10 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
 
 /// Returns the idle regions that have been led from another than a preferred store for some time.
 fn led_elsewhere<'a>(cluster: Cluster<'a>, planned: &[Decision]) -> Vec<&'a RegionView> {
+    let mut rules = cluster.view.rules.resolved().iter();
+    if rules.all(|it| it.leaders.is_empty()) {
+        return Vec::new();
+    }
     let regions = cluster.view.window().filter(|region| {
         let id = region.region.id;
         region
