@@ -106,6 +106,8 @@ pub struct Replica<S: StateMachine> {
 
     /// The last published lease.
     published: Option<LeaseCell>,
+    /// Whether this run's effects may contain a lease of this peer.
+    is_lease_queued: bool,
     /// On a leader, removed peers to dismiss once their votes cannot be needed.
     dismissing: Vec<Peer>,
     /// On a leader, the most recent peers dismissed since the group last hibernated.

@@ -235,6 +235,7 @@ impl<S: StateMachine> Replica<S> {
             timed_entry: None,
             log: LogExtent::new(truncated),
             published: None,
+            is_lease_queued: false,
             dismissing: Vec::new(),
             dismissed: Vec::new(),
             dismissed_ticks: 0,
@@ -302,8 +303,11 @@ impl<S: StateMachine> Replica<S> {
 
     pub(super) fn revoke_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         if self.published.take().is_some() {
-            // A lease that this run has granted would be published after its revocation.
-            run.effects.leases.retain(|cell| cell.group != self.group);
+            // A lease that this run has granted would be published after its revocation. The search
+            // is conditional, because one run may change the leases of all groups.
+            if self.is_lease_queued {
+                run.effects.leases.retain(|cell| cell.group != self.group);
+            }
             run.effects.lease_revocations.push(self.group);
         }
     }

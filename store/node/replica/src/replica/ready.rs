@@ -80,6 +80,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn end_run(&mut self) {
         self.overlay.clear();
         self.is_being_checked = false;
+        self.is_lease_queued = false;
     }
 
     /// Returns the progress to publish, if it has changed.
@@ -296,6 +297,7 @@ impl<S: StateMachine> Replica<S> {
         if cell.is_none() || (before.is_some() && before != supporters) {
             self.revoke_lease(run);
         }
+        self.is_lease_queued |= cell.is_some();
         run.effects.leases.extend(cell.clone());
         self.published = cell;
     }
