@@ -138,6 +138,8 @@ pub struct Replica<S: StateMachine> {
     campaign_at: Option<Duration>,
     /// The time that this peer waits after its vote hold, so that the peers campaign in turns.
     campaign_delay: Duration,
+    /// After a restart, the ticks for which the election timer stands still while no leader is known.
+    pub(crate) election_pause_ticks: u64,
     /// Ticks since a leader was last known.
     leaderless_ticks: u32,
     /// The split that created this peer, if any.

@@ -251,6 +251,7 @@ impl<S: StateMachine> Replica<S> {
             progress: ReplicaProgress::default(),
             campaign_at: None,
             campaign_delay: Duration::ZERO,
+            election_pause_ticks: 0,
             leaderless_ticks: 0,
             parent: None,
             campaigns_first: false,

@@ -211,7 +211,12 @@ impl<S: StateMachine> Replica<S> {
         self.find_absent_peers(run);
         self.maybe_confirm_listed_commit();
         let doubted = self.raft.doubts_leader();
-        self.raft.tick(run.now);
+        if self.election_pause_ticks > 0 && self.raft.leader().is_none() {
+            self.election_pause_ticks -= 1;
+        } else {
+            self.election_pause_ticks = 0;
+            self.raft.tick(run.now);
+        }
         self.maybe_request_heartbeat(doubted, run);
         self.retry_install(run);
         let free_at = self.raft.vote_hold_until() + self.campaign_delay;

@@ -1,12 +1,13 @@
 //! Recovers a shard after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{Entry, GroupId, LogIndex};
+use tinykv_raft::{Entry, GroupHasher, GroupId, LogIndex};
 use tinykv_wal::RecoveredGroup;
 
 use super::placing::AppliedLogs;
@@ -22,6 +23,13 @@ use crate::region::Region;
 use crate::replica::Replica;
 use crate::run::Run;
 use crate::tombstone::Tombstone;
+
+/// The number of recovered peers whose election timers start in one tick. If thousands campaign together,
+/// their votes take longer than an election timeout, and they all campaign again.
+const ELECTIONS_PER_TICK: usize = 200;
+
+/// The most ticks over which those timers start.
+const ELECTION_SPREAD_TICKS_MAX: usize = 100;
 
 /// One group's recovered state, from the log and the LSM.
 #[derive(Clone, Debug)]
@@ -158,6 +166,7 @@ impl<S: StateMachine> Shard<S> {
         let waiting = groups.iter().filter(|found| found.applied == LogIndex(0));
         let points = waiting.filter_map(|found| births.get(&found.group)?.parent);
         let floors = split_floors(points.filter(|split| applied.must_replay_split(split)));
+        let count = groups.len();
         for found in groups {
             let group = found.group;
             let Some(birth) = births.remove(&group) else {
@@ -169,6 +178,7 @@ impl<S: StateMachine> Shard<S> {
             let floor = floors.get(&group).copied().unwrap_or_default();
             let machine = (shard.factory)(group);
             let mut replica = Replica::recover(found, birth, floor, machine, &mut run);
+            replica.election_pause_ticks = election_pause_ticks(group, count, config.seed);
             if let Some(parent) = parent {
                 shard.register_child(parent.group, group);
                 if waits_in_vain {
@@ -181,3 +191,16 @@ impl<S: StateMachine> Shard<S> {
         Ok((shard, effects))
     }
 }
+
+/// Returns the ticks before the election timer starts for one of `count` recovered peers. Each store has its
+/// own `seed`, so the peers of a group rarely campaign together.
+fn election_pause_ticks(group: GroupId, count: usize, seed: u64) -> u64 {
+    let spread = (count / ELECTIONS_PER_TICK).clamp(1, ELECTION_SPREAD_TICKS_MAX);
+    let mut hasher = GroupHasher::default();
+    hasher.write_u64(group.0);
+    hasher.write_u64(seed);
+    hasher.finish() % spread as u64
+}
+
+#[cfg(test)]
+mod tests;
