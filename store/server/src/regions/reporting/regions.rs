@@ -141,13 +141,20 @@ impl Reporter {
         wait.max(POLL_INTERVAL)
     }
 
+    /// Sends the due heartbeats while the stream has room. After a start all regions are due, and each
+    /// change calls this, so its cost must not depend on those that stay due.
     async fn send_due(&mut self, heartbeats: &Heartbeats) {
         let now = self.context.platform.now();
-        let due = self.due.iter().take_while(|(at, _)| *at <= now);
-        let due: Vec<GroupId> = due.map(|(_, group)| group).collect();
-        for groups in due.chunks(REGIONS_AT_ONCE) {
-            let mut statuses = self.context.platform.statuses_of(groups).await;
-            for group in groups {
+        loop {
+            // A heartbeat that is sent becomes due only after `now`.
+            let due = self.due.iter().take_while(|(at, _)| *at <= now);
+            let count = REGIONS_AT_ONCE.min(heartbeats.capacity());
+            let groups: Vec<GroupId> = due.take(count).map(|(_, group)| group).collect();
+            if groups.is_empty() {
+                return;
+            }
+            let mut statuses = self.context.platform.statuses_of(&groups).await;
+            for group in &groups {
                 let status = statuses.remove(group);
                 match self.send(*group, status, now, heartbeats) {
                     SendOutcome::Queued(at) => self.due.insert(*group, at),
