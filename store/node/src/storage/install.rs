@@ -48,10 +48,17 @@ pub(crate) fn destroy(
     destroy: &DestroyRequest,
     state_key: Bytes,
 ) -> Result<(), EngineError> {
-    engine.lsm().flush()?;
     let mut batch = WriteBatch::new();
     batch.delete(state_key);
     batch.forget(OriginId(destroy.group.0));
+
+    // The source of a merge leaves its keys to the target, so nothing bypasses the memtables.
+    if destroy.drop.is_empty() {
+        engine.write(&batch)?;
+        return Ok(engine.lsm().flush()?);
+    }
+
+    engine.lsm().flush()?;
     engine.write(&batch)?;
     engine.lsm().ingest(&Ingest {
         drop: to_bound_pairs(&destroy.drop),
