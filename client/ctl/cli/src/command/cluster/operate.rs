@@ -315,7 +315,7 @@ async fn wait_for_operator(
 ) -> Result<Operator, Failure> {
     let (began, id) = (Instant::now(), begun.id);
     let mut operator = begun;
-    let mut shown = 0;
+    let (mut shown, mut pause) = (0, Duration::ZERO);
     loop {
         let is_running = operator.state == "running";
         let reached = if is_running {
@@ -341,7 +341,9 @@ async fn wait_for_operator(
                 operator.step
             )));
         }
-        sleep(POLL_INTERVAL).await;
+        // Of many operators that began together, most have ended when their turn comes.
+        sleep(pause).await;
+        pause = (pause * 2).clamp(POLL_INTERVAL / 8, POLL_INTERVAL);
         let request = ListOperatorsRequest {
             operator_id: id,
             with_ended: true,
