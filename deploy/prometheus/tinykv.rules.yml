@@ -52,6 +52,14 @@ groups:
         annotations:
           summary: "{{ $value }} regions stop if one host fails: see tinykv-ctl status"
           runbook: docs/troubleshooting.md#one-host-must-not-fail
+      - alert: TinykvTooManyRegions
+        expr: max(tinykv_placement_stores_out_of_region_memory) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} stores have no memory for more regions: see tinykv-ctl status"
+          runbook: docs/troubleshooting.md#a-store-has-too-many-regions
       - alert: TinykvStoreDown
         expr: max(tinykv_placement_stores_down) > 0
         labels:

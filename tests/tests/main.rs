@@ -19,6 +19,7 @@ mod full_disk;
 mod hosts;
 mod limits;
 mod load;
+mod many_regions;
 mod newcomer;
 mod offline;
 mod portable;

@@ -4,7 +4,7 @@
 //! Each round lists the regions and skips the keys that are boundaries already. An interrupted
 //! command can therefore be repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -15,14 +15,15 @@ use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count};
 use tinykv_keys::{LimitError, RoutingKey};
-use tinykv_placement::schedule::SPLIT_KEYS_MAX;
+use tinykv_placement::schedule::{NoMemory, SPLIT_KEYS_MAX};
+use tinykv_placement::view::split_memory_bytes;
 use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
+use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys, StoreStatus};
 use tinykv_records::{FileFormat, read_keys, text};
 
 use super::operate::{self, WaitArgs};
 use crate::region_ref::RegionRef;
-use crate::status::{Region, overview_with_regions};
+use crate::status::{Region, overview_with_regions, request_overview};
 
 /// Maximum number of keys in one command.
 const KEYS_MAX: usize = 100_000;
@@ -138,6 +139,8 @@ impl Split {
         if let Some(id) = only_in {
             check_inside(&left, id, &regions)?;
         }
+        let stores = request_overview(&global.link(), false).await?.stores;
+        check_memory(&left, &regions, &stores)?;
         let skipped = count - left.len();
         let sentence = format!(
             "skipped {} at which a region begins",
@@ -269,6 +272,27 @@ fn check_inside(keys: &BTreeSet<Bytes>, id: u64, regions: &[Region]) -> Result<(
             text::truncate_key(&text::escaped(key))
         ))),
     }
+}
+
+/// Checks that the stores have memory for the whole list. Placement checks only one operator at a time, and
+/// would refuse a long list after it has filled them.
+fn check_memory(
+    keys: &BTreeSet<Bytes>,
+    regions: &[Region],
+    stores: &[StoreStatus],
+) -> Result<(), Failure> {
+    let mut needed = BTreeMap::<u64, u64>::new();
+    for key in keys {
+        let before = &regions[..regions.partition_point(|it| it.start <= *key)];
+        for peer in before.last().into_iter().flat_map(|it| &it.peers) {
+            *needed.entry(peer.store_id).or_default() += split_memory_bytes(key);
+        }
+    }
+    let refusal = stores.iter().find_map(|status| {
+        let needed_bytes = needed.get(&status.store.as_ref()?.id)?;
+        NoMemory::for_splits(status, *needed_bytes)
+    });
+    refusal.map_or(Ok(()), |it| Err(Failure::Refused(it.to_string())))
 }
 
 /// Returns one batch for each region that contains keys. Of too many keys, it takes evenly spaced

@@ -12,7 +12,8 @@ use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
 use tinykv_placement::network::host_named;
 use tinykv_placement::problems::{
-    LACKS_ROOM, Problem, ProblemKind, explains_disk_errors, redundancy_problems, shortage_problems,
+    LACKS_ROOM, Problem, ProblemKind, explains_disk_errors, redundancy_problems,
+    region_memory_problems, shortage_problems,
 };
 use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
@@ -87,7 +88,7 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     findings.extend(resources::findings(&shortages, &processes));
     findings.extend(disk_findings(&answer, &overview, &shortages));
     findings.extend(cluster_findings(&overview));
-    findings.extend(room_findings(&answer.stores));
+    findings.extend(room_findings(&answer));
     findings.extend(host_findings(&answer, &overview));
     findings.extend(network::findings(&overview));
     let open = protection::warnings(&overview, &global.credentials).await;
@@ -277,7 +278,10 @@ fn host_findings(answer: &OverviewResponse, overview: &Overview) -> Vec<Finding>
     warning_findings("hosts", problems.map(|it| it.text).collect(), well)
 }
 
-fn room_findings(stores: &[StoreStatus]) -> Vec<Finding> {
+fn room_findings(answer: &OverviewResponse) -> Vec<Finding> {
+    let stores = &answer.stores;
+    let crowded = region_memory_problems(answer);
+    let crowded = crowded.into_iter().map(|it| it.text);
     let id = |status: &StoreStatus| status.store.as_ref().map_or(0, |it| it.id);
     let drains = stores.iter().filter(|it| !it.drain_obstacle.is_empty());
     let drains = drains.map(|it| {
@@ -305,7 +309,7 @@ fn room_findings(stores: &[StoreStatus]) -> Vec<Finding> {
             format_count(count as u64, "store")
         ),
     };
-    warning_findings("room", drains.chain(loss).collect(), &well)
+    warning_findings("room", crowded.chain(drains).chain(loss).collect(), &well)
 }
 
 fn data_findings(overview: &Overview) -> Vec<Finding> {
