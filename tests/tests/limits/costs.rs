@@ -104,6 +104,13 @@ fn a_long_primary_key_is_not_copied_beyond_the_budget() {
             let request = prewrite(&route, (first..first + 100).map(key));
             assert_eq!(served!(tikv.kv_prewrite(request)).errors, []);
         }
+        let request = pb::PrewriteRequest {
+            primary_lock: key(0),
+            start_version: route.timestamp + 1,
+            ..prewrite(&route, (0..500).map(key))
+        };
+        let listed = served!(tikv.kv_prewrite(request)).errors;
+        assert_matches!(listed.len(), 1..100, "a response lists only some locks");
         let request = pb::CommitRequest {
             context: Some(route.context.clone()),
             start_version: route.timestamp,

@@ -18,7 +18,7 @@ use tinykv_transaction::{Command, Reader, Timestamp};
 
 use super::MvccService;
 use super::commits::ReadKeys;
-use super::errors::{lock_info, locked_error, to_key_error};
+use super::errors::{lock_info, locked_error, to_key_error, to_key_errors};
 use crate::context::platform::{RegionAnswer, RegionCall};
 use crate::serve::ServeError;
 use crate::serve::audit;
@@ -139,10 +139,7 @@ impl Call for pb::PrewriteRequest {
             }
             Ok(_) => {}
             Err(refusals) => {
-                let errors = refusals
-                    .iter()
-                    .map(|refusal| to_key_error(refusal, start, &primary));
-                response.errors = errors.collect();
+                response.errors = to_key_errors(&refusals, start, &primary);
                 if is_pessimistic {
                     // A pessimistic transaction has already waited for its locks, so any remaining
                     // lock should be resolved regardless of its age.

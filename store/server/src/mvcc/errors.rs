@@ -11,6 +11,29 @@ use tinykv_transaction::record::{Change, Intent, Lock};
 
 use crate::serve::lock_waits::LockWait;
 
+/// Size of the locks after which a response lists no further one. The client resolves those that it gets, and
+/// meets the others when it tries again. The response stays below the 4 MiB that gRPC clients accept by default.
+const LISTED_BYTES_MAX: usize = 2 << 20;
+
+/// Converts the leading refusals into key errors; at least the first.
+pub(crate) fn to_key_errors(
+    refusals: &[Refusal],
+    start: Timestamp,
+    primary: &Bytes,
+) -> Vec<pb::KeyError> {
+    let (mut errors, mut bytes) = (Vec::new(), 0);
+    for refusal in refusals {
+        errors.push(to_key_error(refusal, start, primary));
+        if let Refusal::Locked { key, lock } = refusal {
+            bytes += key.len() + lock.size();
+        }
+        if bytes > LISTED_BYTES_MAX {
+            break;
+        }
+    }
+    errors
+}
+
 /// Converts a refusal into a key error for the transaction that began at `start`.
 pub(crate) fn to_key_error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb::KeyError {
     let mut error = pb::KeyError::default();

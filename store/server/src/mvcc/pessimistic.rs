@@ -15,7 +15,7 @@ use tinykv_transaction::{Command, Reader, Timestamp};
 use super::MvccService;
 use super::commands::Outcome;
 use super::commits::ReadKeys;
-use super::errors::{deadlock_error, to_key_error};
+use super::errors::{deadlock_error, to_key_error, to_key_errors};
 use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 use crate::serve::lock_waits::{LockWait, WaitTicket};
@@ -188,8 +188,7 @@ impl Call for pb::PessimisticLockRequest {
                 result.set_type(pb::PessimisticLockKeyResultType::LockResultFailed);
             }
             LockOutcome::Decided(Err(refusals)) => {
-                let told = |refusal| to_key_error(refusal, lock.start, &lock.primary);
-                response.errors = refusals.iter().map(told).collect();
+                response.errors = to_key_errors(&refusals, lock.start, &lock.primary);
                 result.set_type(pb::PessimisticLockKeyResultType::LockResultFailed);
             }
         }
