@@ -72,8 +72,8 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    /// Runs the simulation. Returns whether the scheduler converged.
-    pub(crate) fn run(&mut self) -> bool {
+    /// Runs the simulation while `is_wanted` holds. Returns whether the scheduler converged.
+    pub(crate) fn run(&mut self, is_wanted: impl Fn() -> bool) -> bool {
         // Scattering is not simulated, because the coordinator maintains its budgets.
         self.view.scattering.clear();
         self.clear_transient_state();
@@ -82,6 +82,9 @@ impl Simulation {
         let quiet = MANUAL_COOLDOWN
             + Duration::from_secs((self.view.regions.len() / WINDOW_REGIONS) as u64);
         for _ in 0..WORK_MAX / self.view.regions.len().clamp(200, WINDOW_REGIONS) {
+            if !is_wanted() {
+                break;
+            }
             plan(&self.view, &self.settings, self.now)
                 .into_iter()
                 .for_each(|decision| self.begin(decision));

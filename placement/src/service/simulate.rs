@@ -1,7 +1,7 @@
 //! The `Simulate` RPC. It applies the real command to a copy of the state, so the same validation
 //! applies.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tinykv_proto::explain::{Forecast, StoreForecast};
 use tinykv_proto::pdpb::ErrorType;
@@ -40,12 +40,16 @@ impl Service {
             next_id: state.next_id() + 1,
             begun: Vec::new(),
         };
+        // This future is dropped when the caller leaves or its timeout passes, and the work then ends.
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
         let work = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             service.simulate_change(
                 request.change.ok_or("the request names no change")?,
                 state,
                 simulation,
+                &caller,
             )
         });
         let forecast = work
@@ -65,6 +69,7 @@ impl Service {
         change: Change,
         mut state: State,
         mut simulation: Simulation,
+        caller: &Weak<()>,
     ) -> Result<Forecast, String> {
         let new = StoreId(state.next_id());
         let commands =
@@ -111,7 +116,7 @@ impl Service {
         }
         simulation.settings = *state.settings();
         let (before, began) = (simulation.view.store_counts(), simulation.now);
-        let is_cut_short = !simulation.run();
+        let is_cut_short = !simulation.run(|| caller.strong_count() > 0);
         let (view, cluster) = (
             &simulation.view,
             Cluster::new(&simulation.view, &simulation.settings, simulation.now),

@@ -17,7 +17,9 @@ fn moves(disturb: impl Fn(&mut World, u64)) -> u64 {
         next_id: world.next_peer,
         begun: Vec::new(),
     };
-    assert!(simulation.run());
+    assert!(!simulation.run(|| false), "an abandoned forecast ends");
+    assert_eq!(simulation.move_count(), 0);
+    assert!(simulation.run(|| true));
     simulation.move_count()
 }
 

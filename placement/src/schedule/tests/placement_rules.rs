@@ -35,7 +35,7 @@ fn converge(world: World) -> Simulation {
         next_id: world.next_peer,
         begun: Vec::new(),
     };
-    assert!(simulation.run(), "{:?}", simulation.begun.last());
+    assert!(simulation.run(|| true), "{:?}", simulation.begun.last());
     simulation
 }
 

@@ -32,7 +32,7 @@ impl World {
             next_id: 1 << 20,
             begun: Vec::new(),
         };
-        assert!(simulation.run(), "placement does not settle");
+        assert!(simulation.run(|| true), "placement does not settle");
         simulation
     }
 
