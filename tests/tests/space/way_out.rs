@@ -100,7 +100,6 @@ fn a_transaction_that_does_not_fit_is_refused_and_smaller_ones_free_the_disk() {
     let Some((cluster, disks)) = on_disks(1, "a large transaction on a full disk") else {
         return;
     };
-    cluster.json("config set gc_life_ms 4000");
     let mut pairs = pairs("old/", 160);
     transact(&cluster, &pairs);
     wait_until(&cluster, || {
@@ -123,6 +122,8 @@ fn a_transaction_that_does_not_fit_is_refused_and_smaller_ones_free_the_disk() {
         pairs.iter_mut().for_each(|(_, value)| value.clear());
         transact(&cluster, &pairs);
     }
+    // On a busy machine, the transactions above take longer than this.
+    cluster.json("config set gc_life_ms 4000");
     wait_until(&cluster, || {
         table_mib(&cluster) < 20 && takes_writes(&cluster)
     });
