@@ -69,14 +69,19 @@ fn shown(answer: &Answer) -> String {
     }
 }
 
-#[test]
-fn databases_transactions_and_pipelines_span_regions() {
+/// Starts a cluster that is split at `BORDERS`, and whose stores have a flag.
+fn cluster_with(flag: &str) -> Cluster {
     let planned = Cluster::new(binary(), 1, 3).expect("a plan");
-    let cluster = within_limit(async {
-        let cluster = scenario::start(planned.with_store_arguments(&["--resp-flush=on"])).await?;
+    within_limit(async {
+        let cluster = scenario::start(planned.with_store_arguments(&[flag])).await?;
         split(&cluster.placements(), &BORDERS, SPLIT_LIMIT).await?;
         Ok(cluster)
-    });
+    })
+}
+
+#[test]
+fn databases_transactions_and_pipelines_span_regions() {
+    let cluster = cluster_with("--resp-flush=on");
     let [mut one, mut other] = [0, 1].map(|store| Client::open(&cluster, store));
     databases(&mut one, &mut other);
     transactions(&mut one, &mut other);
@@ -246,7 +251,8 @@ fn consumers_of_groups(cluster: &Cluster, pusher: &mut Client) {
 fn a_loaded_script_runs_on_all_stores_until_it_is_flushed() {
     /// The digest of `return 1`.
     const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
-    let mut cluster = cluster();
+    // By default, the runaway script below would fill a share of the machine's memory.
+    let mut cluster = cluster_with("--memory=256MiB");
     let mut clients = [0, 1, 2].map(|store| Client::open(&cluster, store));
     clients[0].check(
         &format!("EVALSHA {ONE} 0; EVAL 'return 1' 0; EVALSHA {ONE} 0"),
