@@ -27,6 +27,10 @@ use crate::view::{StoreState, StoreStats};
 /// Time for which a registration watches the store that it would replace. It is below a store's timeout.
 const HOLDER_WATCH_TIME: Duration = Duration::from_millis(2_400);
 
+/// Maximum size of the command for one change, in bytes. Valid ones are far smaller, but most are checked only
+/// when they are applied, which takes many times their size on each member.
+const CHANGE_BYTES_MAX: usize = 1 << 20;
+
 /// Checks that a store's call comes from its registered data directory and process start (D9, M12).
 pub(super) fn check_sender(
     state: &State,
@@ -207,6 +211,11 @@ impl Service {
         header: pdpb::ResponseHeader,
         command: &Command,
     ) -> Result<pdpb::ResponseHeader, Status> {
+        if command.encode().len() > CHANGE_BYTES_MAX {
+            let sentence = format!("the change takes more than {CHANGE_BYTES_MAX} bytes");
+            let kind = pdpb::ErrorType::InvalidValue;
+            return Ok(error_header(header, kind, sentence));
+        }
         Ok(match self.execute(command).await? {
             Reply::Refused(reason) => {
                 self.record_refusal(command, &reason);
