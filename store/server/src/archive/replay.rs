@@ -24,6 +24,9 @@ use crate::serve::ServeError;
 /// Maximum size of the segments whose writes are proposed together, unless there is only one.
 const PROPOSED_BYTES_MAX: u32 = 2 << 20;
 
+/// Maximum size of a request's prefixes. Their routes take about twenty times as much.
+const PREFIXES_BYTES_MAX: usize = 2 << 20;
+
 /// The bits of a position that hold a segment's index.
 const INDEX_BITS: u32 = 26;
 
@@ -44,6 +47,11 @@ impl ArchiveService {
         request: &ArchiveRequest,
         replay: Replay,
     ) -> Result<ArchiveResponse, ServeError> {
+        let sizes = (replay.prefixes.iter()).map(|it| size_of::<Bytes>() + it.len());
+        if sizes.sum::<usize>() > PREFIXES_BYTES_MAX {
+            let sentence = format!("the prefixes take more than {PREFIXES_BYTES_MAX} bytes");
+            return Err(Error::Refused(sentence).into());
+        }
         let (series, mut receivers) = (Series(request.series), Vec::new());
         for led in self.led_regions(&request.spans) {
             let outcome = self.check_standby(&led, series).await?;
