@@ -131,7 +131,9 @@ pub fn transactional_ranges(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<
     }
     let stored = |bound: &[u8]| match bound {
         [] => Vec::new(),
-        bound => memcomparable::encode(bound),
+        // Earlier releases proposed longer bounds, which the engine refuses. No key is as long as the part
+        // that remains, so the same keys are in the range.
+        bound => memcomparable::encode(&bound[..bound.len().min(BOUND_BYTES_MAX)]),
     };
     let (lower, upper) = (stored(lower), stored(upper));
     let within = |kind: Kind| {

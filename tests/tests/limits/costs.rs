@@ -139,6 +139,22 @@ fn a_long_primary_key_is_not_copied_beyond_the_budget() {
 }
 
 #[test]
+fn a_range_delete_with_a_bound_that_the_engine_cannot_store_is_refused() {
+    with_site(async |site, route| {
+        let mut tikv = TikvClient::new(site.channel(Node::Store(0)));
+        let request = pb::DeleteRangeRequest {
+            context: Some(route.context),
+            start_key: key(0),
+            end_key: vec![b'l'; 2 << 20].into(),
+            ..Default::default()
+        };
+        let refusal = served!(tikv.kv_delete_range(request)).error;
+        assert!(refusal.contains("the bound of the range"), "{refusal}");
+        Ok(())
+    });
+}
+
+#[test]
 fn steps_are_refused_for_what_they_would_load_or_write() {
     with_site(async |site, route| {
         let mut store = StoreClient::new(site.channel(Node::Store(0)));

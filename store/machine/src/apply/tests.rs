@@ -88,6 +88,7 @@ impl Engine {
                 self.data.remove(key);
             }
             EngineOperation::DeleteRange { start, end } => {
+                assert!(start.len().max(end.len()) <= 1 << 20, "the engine's limit");
                 self.data.retain(|key, _| key < start || key >= end);
             }
             EngineOperation::Ingest(table) => self.data.extend(table.pairs().expect("whole")),

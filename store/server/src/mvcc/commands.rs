@@ -158,11 +158,12 @@ impl MvccService {
         range: KeyRange,
     ) -> Result<Bytes, ServeError> {
         self.check_cluster_version()?;
+        Space::Plain.check_bound(&range.lower)?;
+        Space::Plain.check_bound(&range.upper)?;
         let operation = Operation::Destroy {
             start: range.lower,
             end: range.upper,
         };
-        let operation = plan::check_size(operation)?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
         match written.await? {
             Reply::Destroyed(rest) => Ok(rest),

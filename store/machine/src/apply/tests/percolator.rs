@@ -90,6 +90,28 @@ fn an_entry_of_an_earlier_release_is_applied_although_it_is_too_costly() {
 }
 
 #[test]
+fn a_range_delete_of_an_earlier_release_is_applied_although_its_bound_is_too_long() {
+    let mut single = Single::open();
+    let written = percolate(&mut single, prewrite(10, 11, &["c", "d", "e"]));
+    assert_matches!(written, Ok(_));
+    let long = |byte| Bytes::from(vec![byte; 2 << 20]);
+    let (start, end) = (long(b'c'), long(b'd'));
+    let command = Command {
+        now: PlacementTime(0),
+        operation: Operation::Destroy { start, end },
+    };
+    assert_matches!(single.reply(&command), Reply::Destroyed(_));
+    let stands = |key| {
+        let at = engine::newest(key);
+        single.engine.data.contains_key(at.as_slice())
+    };
+    assert_eq!(
+        [b"c".as_slice(), b"d", b"e"].map(stands),
+        [true, false, true]
+    );
+}
+
+#[test]
 fn transactional_keys_map_to_regions_by_their_encoded_form() {
     let mut single = Single::open();
     let command = Command {
