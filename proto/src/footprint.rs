@@ -23,6 +23,9 @@ use crate::shape::{Field, Kind, Shape, Shaped};
 /// Maximum footprint of a request in bytes. It has room for 200,000 keys or pairs.
 pub const FOOTPRINT_BYTES_MAX: usize = 32 << 20;
 
+/// Maximum length of a text in a request, in bytes. Methods copy texts freely, into errors and logs for example.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
 /// The size up to which a unary request is not measured, in bytes.
 pub(crate) const UNMEASURED_BYTES_MAX: usize = 1 << 10;
 
@@ -68,6 +71,8 @@ enum Refusal {
     Malformed(String),
     /// The limit was reached in the field of this name.
     TooLarge(&'static str),
+    /// The field of this name exceeds [`TEXT_BYTES_MAX`].
+    TextTooLong(&'static str),
 }
 
 /// The codec of a server's streaming calls. It sends `A` and receives `M`.
@@ -138,8 +143,8 @@ impl<A, M: Message + Default + Shaped> Decoder for StreamCodec<A, M> {
 /// Returns the bytes that decoding a message will allocate.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` above [`FOOTPRINT_BYTES_MAX`], and `INTERNAL` for a malformed message. The latter must
-/// not be decoded either, because the decoder may notice the fault only after it has allocated.
+/// `INVALID_ARGUMENT` above [`FOOTPRINT_BYTES_MAX`] or for a huge text, and `INTERNAL` for a malformed message.
+/// The latter must not be decoded either, because the decoder may notice the fault only after it has allocated.
 pub fn measure(shape: &Shape, message: &[u8]) -> Result<usize, Status> {
     let mut total = 0;
     match add_message(shape, message, &mut total) {
@@ -149,6 +154,9 @@ pub fn measure(shape: &Shape, message: &[u8]) -> Result<usize, Status> {
             "the request has too many entries: with `{field}` they take more than {} MiB of memory; \
              send it in parts",
             FOOTPRINT_BYTES_MAX >> 20
+        ))),
+        Err(Refusal::TextTooLong(field)) => Err(Status::invalid_argument(format!(
+            "the request's `{field}` has more than {TEXT_BYTES_MAX} bytes"
         ))),
     }
 }
@@ -166,6 +174,9 @@ fn add_message(shape: &Shape, mut rest: &[u8], total: &mut usize) -> Result<(), 
                 let problem = format!("the field `{}` is longer than its message", field.name);
                 return Err(Refusal::Malformed(problem));
             };
+            if matches!(field.kind, Kind::String) && len > TEXT_BYTES_MAX {
+                return Err(Refusal::TextTooLong(field.name));
+            }
             *total += delimited_bytes(field, contents);
             if let Kind::Message(inner) = field.kind {
                 add_message(inner, contents, total)?;

@@ -56,6 +56,17 @@ fn a_request_with_too_many_entries_is_refused_with_the_name_of_the_list() {
 }
 
 #[test]
+fn a_huge_text_is_refused_with_its_name() {
+    let request = RawBatchPutRequest {
+        cf: "x".repeat(2 << 20),
+        ..Default::default()
+    };
+    let refusal =
+        measure(RawBatchPutRequest::SHAPE, &request.encode_to_vec()).expect_err("too long");
+    assert!(refusal.message().contains("`cf`"), "{refusal}");
+}
+
+#[test]
 fn a_field_that_outgrows_its_message_is_refused() {
     // A call of three bytes, whose batch of puts claims the four bytes after it.
     let message = b"\x0a\x03\x82\x01\x04\x12\x00\x12\x00";

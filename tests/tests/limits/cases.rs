@@ -17,6 +17,9 @@ use super::site::Route;
 /// Sizes just below the limits of small messages, of values, and of large messages.
 const MESSAGE_BYTES: [usize; 3] = [4_000_000, 8_000_000, 16_000_000];
 
+/// A size just below the limit of texts.
+const TEXT_BYTES: usize = 1_000_000;
+
 /// The lengths of lists at which methods have limits of their own.
 const COUNTS: [usize; 4] = [1_024, 4_096, 16_384, 131_072];
 
@@ -115,7 +118,8 @@ fn extremes_of(field: &Field) -> Vec<Extreme> {
     let [small, value, large] = MESSAGE_BYTES;
     let mut extremes = Vec::new();
     match (field.kind, field.is_repeated) {
-        (Kind::Bytes | Kind::String, false) => extremes.extend(MESSAGE_BYTES.map(Extreme::Huge)),
+        (Kind::Bytes, false) => extremes.extend(MESSAGE_BYTES.map(Extreme::Huge)),
+        (Kind::String, false) => extremes.extend([TEXT_BYTES, large].map(Extreme::Huge)),
         (_, false) => {}
         (Kind::Varint | Kind::Fixed(_), true) => {
             extremes.extend([small, large].map(Extreme::Empty));
