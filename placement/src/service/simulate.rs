@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
+use prost::Message;
 use tinykv_proto::explain::{Forecast, StoreForecast};
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::simulate_request::Change;
@@ -13,6 +14,7 @@ use tonic::Status;
 
 use super::explain::decision_to_proto;
 use super::plans::try_command;
+use super::stores::CHANGE_BYTES_MAX;
 use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
 use crate::convert::rules::rule_command;
@@ -29,6 +31,10 @@ impl Service {
     ) -> Result<SimulateResponse, Status> {
         let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(request.header.as_ref())?;
+        if request.encoded_len() > CHANGE_BYTES_MAX {
+            let sentence = format!("the change takes more than {CHANGE_BYTES_MAX} bytes");
+            return Err(Status::invalid_argument(sentence));
+        }
         let turn = Arc::clone(&self.shared.simulation_lock).lock_owned().await;
         let (state, service) = (self.group().state().read().clone(), self.clone());
         let speed = MoveSpeed::of(leadership.coordinator().ended_operators());

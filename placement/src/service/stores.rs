@@ -29,7 +29,7 @@ const HOLDER_WATCH_TIME: Duration = Duration::from_millis(2_400);
 
 /// Maximum size of the command for one change, in bytes. Valid ones are far smaller, but most are checked only
 /// when they are applied, which takes many times their size on each member.
-const CHANGE_BYTES_MAX: usize = 1 << 20;
+pub(super) const CHANGE_BYTES_MAX: usize = 1 << 20;
 
 /// Checks that a store's call comes from its registered data directory and process start (D9, M12).
 pub(super) fn check_sender(

@@ -16,7 +16,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse, ExportBase, ExportChanges, Segment};
 use tinykv_replica::{KeyRange, RegionState};
 
-use super::{ArchiveService, LedRegion, REGIONS_AT_ONCE, TIME_MAX, busy};
+use super::{ArchiveService, LedRegion, REGIONS_AT_ONCE, TIME_MAX, busy, malformed};
 use crate::context::throttle::Throttle;
 use crate::serve::ServeError;
 
@@ -25,6 +25,9 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 
 /// The export of a batch takes no further region beyond this estimated size.
 const CALL_BYTES: u64 = 256 << 20;
+
+/// Maximum number of a batch's cuts that have changes. The coordinator sends far fewer.
+const CHANGED_CUTS_MAX: usize = 4_096;
 
 /// The number of files that an export uploads at once.
 const UPLOADS_AT_ONCE: usize = 8;
@@ -212,6 +215,10 @@ fn journal_scans(
     sources: &[(Snapshot, LedRegion)],
     export: ExportChanges,
 ) -> Result<VecDeque<Scan>, ServeError> {
+    let changed = export.cuts.iter().filter(|it| !it.positions.is_empty());
+    if changed.count() > CHANGED_CUTS_MAX {
+        return Err(malformed());
+    }
     let from = Positions::from_iter(export.from);
     let cuts = Vec::from_iter(
         export
