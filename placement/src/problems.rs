@@ -273,7 +273,13 @@ fn unserved_problems(
             Problem::new(ProblemKind::Majority, text, "recover --help")
         });
     }
-    if lost > 0 {
+    let has_damage = (overview.stores.iter()).any(|it| !it.damaged_region_ids.is_empty());
+    if lost > 0 && has_damage {
+        let text = format!(
+            "{lost} of {total} regions have no good replica: start any silent stores. If only logs are damaged, `recover` keeps the earlier writes; otherwise `region give-up` deletes the keys"
+        );
+        problems.push(Problem::new(ProblemKind::Lost, text, "recover --help"));
+    } else if lost > 0 {
         let text = format!(
             "{lost} of {total} regions have no good replica: start their stores, or give up their keys if those are lost"
         );

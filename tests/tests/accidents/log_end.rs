@@ -107,6 +107,7 @@ fn a_single_replica_with_a_cut_or_zeroed_log_is_reported_and_not_served() {
 
         site.start(&STORES[..1]);
         site.until_reported("damaged");
+        site.until_reported("`recover` keeps the earlier writes");
         let read = site.0.ctl(&["get", "k", "--timeout", "1"]);
         assert!(!read.status.success(), "{read:?}");
     }
