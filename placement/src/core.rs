@@ -47,6 +47,8 @@ pub struct CoreParts {
     pub is_new: bool,
     /// The member's location.
     pub labels: BTreeMap<String, String>,
+    /// The member's memory budget, which limits the regions that it is asked to make.
+    pub budget_bytes: u64,
 }
 
 /// A placement member. See the module documentation.
@@ -68,6 +70,7 @@ impl Core {
             data_dir,
             is_new,
             labels,
+            budget_bytes,
         } = parts;
         let group = Group::new(platform, state);
         let clients = MemberClients::new(&cluster, group.clone(), Arc::clone(&known_members));
@@ -83,6 +86,7 @@ impl Core {
                 &cluster,
                 Arc::clone(&clients),
                 Arc::clone(&known_members),
+                budget_bytes,
             ),
             leader_loop,
             registration: Registration {

@@ -159,6 +159,7 @@ impl Member {
             cluster,
             known_members,
             identity,
+            budget_bytes: memory.budget,
             data_dir: args.data_dir.clone(),
             is_new,
             labels: args.labels.iter().cloned().collect(),

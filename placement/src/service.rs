@@ -97,6 +97,8 @@ struct Shared {
     known_members: Arc<KnownMembers>,
     /// The members known at startup.
     initial_members: Vec<InitialMember>,
+    /// The member's memory budget.
+    budget_bytes: u64,
     client_kinds: ClientKinds,
     /// Serializes changes to the policy and the backup record, because each revision builds on the
     /// previous one.
@@ -113,6 +115,7 @@ impl Service {
         cluster: &InitialCluster,
         member_clients: Arc<MemberClients>,
         known_members: Arc<KnownMembers>,
+        budget_bytes: u64,
     ) -> Service {
         Service {
             shared: Arc::new(Shared {
@@ -120,6 +123,7 @@ impl Service {
                 member_clients,
                 known_members,
                 initial_members: cluster.members().to_vec(),
+                budget_bytes,
                 client_kinds: ClientKinds::default(),
                 revision_lock: tokio::sync::Mutex::default(),
                 simulation_lock: Arc::default(),

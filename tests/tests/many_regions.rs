@@ -1,4 +1,4 @@
-//! Tests stores whose regions fill their share of the memory.
+//! Tests processes whose regions fill their share of the memory.
 
 use tinykv_cluster::cost::anonymous_bytes;
 use tinykv_cluster::{Cluster, Node, http, pause_between_polls, scenario};
@@ -63,4 +63,19 @@ fn a_store_refuses_regions_beyond_its_memory_and_merges_an_excess() {
     cluster.json("config set split_merge_interval_ms 0");
     cluster.poll_until(&["status"], |_| true);
     assert!(region_count(&cluster) < 512);
+}
+
+#[test]
+fn placement_refuses_regions_beyond_its_own_memory() {
+    let mut cluster = Cluster::new(binary(), 1, 1).expect("a cluster");
+    cluster.add_arguments(Node::Placement(0), &["--memory", "128MiB"]);
+    let cluster = cluster.with_store_arguments(&["--memory", "2GiB"]);
+    let cluster = within_limit(scenario::start(cluster));
+    let keys = (0..200).map(|it| format!("k{it:03}{}\n", "x".repeat(60_000)));
+    let list = cluster.log_dir().join("list");
+    std::fs::write(list, keys.collect::<String>()).expect("it is writable");
+
+    let remedy = "raise the --memory of its members";
+    cluster.assert_refused("region split --file list --wait", remedy);
+    assert!(region_count(&cluster) < 150);
 }

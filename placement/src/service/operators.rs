@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tinykv_proto::pdpb;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement;
@@ -15,7 +16,7 @@ use crate::coordinator::{CancelRefusal, OperatorRef, OperatorSelector};
 use crate::leadership::Leadership;
 use crate::schedule::ClusterModel;
 use crate::schedule::{
-    EndedOperator, ManualRefusal, ManualRequest, Operator, OperatorOutcome, check_available,
+    Action, EndedOperator, ManualRefusal, ManualRequest, Operator, OperatorOutcome, check_available,
 };
 
 impl Service {
@@ -51,7 +52,9 @@ impl Service {
             id => Some(GroupId(id)),
         };
         if let ManualRequest::Split { keys } = &request
-            && let Some(sentence) = self.kept_prefix_conflict(keys)
+            && let Some(sentence) = self
+                .kept_prefix_conflict(keys)
+                .or_else(|| self.lack_of_own_memory(&with_running_splits(&leadership, keys)))
         {
             return refuse(header, ErrorType::InvalidValue, sentence);
         }
@@ -188,6 +191,17 @@ impl Service {
             }
         })
     }
+}
+
+/// Returns `keys` and those at which running operators split.
+fn with_running_splits(leadership: &Leadership, keys: &[Bytes]) -> Vec<Bytes> {
+    let mut all = keys.to_vec();
+    for (_, operator) in leadership.coordinator().view().operators.iter() {
+        if let Action::Split { keys } = &operator.action {
+            all.extend_from_slice(keys);
+        }
+    }
+    all
 }
 
 impl Service {

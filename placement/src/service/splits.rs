@@ -1,5 +1,6 @@
 //! RPCs for splits executed by stores: id allocation before a split, and route updates after it.
 
+use bytes::Bytes;
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
 use tonic::Status;
@@ -11,7 +12,33 @@ use crate::schedule::SPLIT_KEYS_MAX;
 use crate::state::Reply;
 use crate::view::Purpose;
 
+/// The memory that a member needs for a region without its boundaries, in bytes.
+const ROUTE_BYTES: u64 = 2 << 10;
+
+/// The number of copies that a member keeps of a region's boundaries.
+const BOUNDARY_COPIES: u64 = 4;
+
 impl Service {
+    /// Returns the refusal of a requested split after which the regions would take more than half of this
+    /// member's memory. Growing regions always split, because their number follows the stores' disks.
+    pub(super) fn lack_of_own_memory(&self, keys: &[Bytes]) -> Option<String> {
+        let state = self.group().state().read();
+        let known = (state.routes().regions()).map(|it| it.start.len() + it.end.len());
+        let boundaries = known.chain(keys.iter().map(|it| 2 * it.len()));
+        let bytes: u64 = boundaries
+            .map(|it| ROUTE_BYTES + BOUNDARY_COPIES * it as u64)
+            .sum();
+        let bytes_max = self.shared.budget_bytes / 2;
+        (bytes > bytes_max).then(|| {
+            format!(
+                "placement has too little memory for more regions (needed: {} KiB, allowed: {} KiB): \
+                 raise the --memory of its members, or merge regions",
+                bytes >> 10,
+                bytes_max >> 10
+            )
+        })
+    }
+
     /// Allocates ids for the regions and peers of a split. The region must be at least as new as
     /// its route, and its stores must have memory for the parts. Placement learns only from a later
     /// report whether the split was executed.
@@ -69,6 +96,12 @@ impl Service {
             Err((kind, sentence)) => return refuse(error_header(header, kind, sentence)),
             Ok(Err(reason)) => return refuse(refusal_header(header, &reason)),
             Ok(Ok(())) => {}
+        }
+        if purpose == Purpose::Balance
+            && let Some(sentence) = self.lack_of_own_memory(&keys)
+        {
+            let kind = pdpb::ErrorType::InvalidValue;
+            return refuse(error_header(header, kind, sentence));
         }
         let (settings, now) = (*self.group().state().read().settings(), self.group().now());
         let permitted = leadership

@@ -198,6 +198,7 @@ impl Member {
             data_dir: PathBuf::new(),
             is_new,
             labels: [].into(),
+            budget_bytes: u64::MAX,
         });
         let service = core.service();
         let (answers, said) = mpsc::unbounded_channel();
