@@ -138,6 +138,27 @@ fn a_long_primary_key_is_not_copied_beyond_the_budget() {
     });
 }
 
+/// TiKV's Rust client sends these requests, and fails at the first refusal.
+#[test]
+fn parts_that_each_list_all_keys_of_their_transaction_are_accepted() {
+    with_site(async |site, route| {
+        let tikv = TikvClient::new(site.channel(Node::Store(0)));
+        let whole = Vec::from_iter((1..40_000).map(key));
+        let parts = (0..4).map(async |number| {
+            let request = pb::PrewriteRequest {
+                primary_lock: key(0),
+                secondaries: whole.clone(),
+                ..prewrite(&route, (0..100).map(|it| key(100 * number + it)))
+            };
+            tikv.clone().kv_prewrite(request).await
+        });
+        for response in join_all(parts).await {
+            assert_eq!(response?.into_inner(), pb::PrewriteResponse::default());
+        }
+        Ok(())
+    });
+}
+
 #[test]
 fn a_range_delete_with_a_bound_that_the_engine_cannot_store_is_refused() {
     with_site(async |site, route| {

@@ -24,8 +24,9 @@ use crate::memory::{MemoryPool, Reservation, UNRESERVED_BYTES_MAX};
 /// The length of the flag and the size that precede a gRPC message.
 const PREFIX_BYTES: usize = 5;
 
-/// Maximum time for which a request waits for the memory to decode it.
-const DECODING_WAIT_MAX: Duration = Duration::from_millis(800);
+/// Maximum time for which a request waits for the memory to decode it. TiKV's Rust client sends all parts of a
+/// transaction at once, and fails it if one is refused as busy.
+const DECODING_WAIT_MAX: Duration = Duration::from_secs(5);
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 

@@ -484,6 +484,10 @@ fn prewrite_command(mut request: pb::PrewriteRequest) -> Result<Prewrite, Reques
         })
     };
     let is_one_phase = request.try_one_pc && has_all_keys(&request);
+    // TiKV's Rust client lists all keys in every part, although only an asynchronous commit needs them.
+    if !request.use_async_commit {
+        request.secondaries = Vec::new();
+    }
     let mutations = request.mutations.into_iter().enumerate().map(mutation);
     Ok(Prewrite {
         start: Timestamp(request.start_version),
