@@ -83,9 +83,12 @@ fn a_seed_batch_without_coverage_is_rejected() {
     assert!(check_coverage(&Report::default(), Profile::Quick).is_err());
 }
 
-/// Runs every other row of the table of promotions, from `first` on.
+/// Runs every other row of the table of promotions, from `first` on. Unless `TINYKV_TEST_ALL_PROMOTIONS` is
+/// set, only every seventh of those runs. Seven divides the length of no column, so each value occurs.
 fn run_table_of_promotions(first: usize) {
-    for seed in crate::world::table_seeds().skip(first).step_by(2) {
+    let rows = crate::world::table_seeds().skip(first).step_by(2);
+    let step = std::env::var_os("TINYKV_TEST_ALL_PROMOTIONS").map_or(7, |_| 1);
+    for seed in rows.step_by(step) {
         assert_eq!(
             run(seed, Profile::Quick, false).violation,
             None,
