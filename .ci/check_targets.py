@@ -19,8 +19,8 @@ from typing import Any
 
 # .ci/long runs the tests of lab and of the shuttle crates, and .ci/run those of the others.
 TEST_TOOLS = {
-    "tinykv-cluster",
     "tinykv-engine-shuttle",
+    "tinykv-harness",
     "tinykv-lab",
     "tinykv-lsm-shuttle",
     "tinykv-proto-generator",

@@ -58,16 +58,16 @@ for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
 PRODUCT = {name.removeprefix("tinykv-") for name in EDGES}
-EDGES["tinykv-commit"] = set()
+EDGES["tinykv-build-id"] = set()
 EDGES["tinykv-test-environment"] = set()
 EDGES["tinykv-proto-generator"] = set()
 EDGES["tinykv-isolation"] = {"env", "client"}
 EDGES["tinykv-sim"] = PRODUCT | {"isolation"}
-EDGES["tinykv-cluster"] = PRODUCT | {"isolation"}
-EDGES["tinykv-lab"] = PRODUCT | {"sim", "cluster"}
-EDGES["tinykv-tests"] = PRODUCT | {"isolation", "cluster"}
+EDGES["tinykv-harness"] = PRODUCT | {"isolation"}
+EDGES["tinykv-lab"] = PRODUCT | {"sim", "harness"}
+EDGES["tinykv-tests"] = PRODUCT | {"isolation", "harness"}
 for program in ("store", "placement", "ctl", "lab"):
-    EDGES[f"tinykv-{program}"] |= {"commit", "process"}
+    EDGES[f"tinykv-{program}"] |= {"build-id", "process"}
 
 # Code of the store once more, on shuttle's locks instead of real ones: nobody else may use these.
 EDGES["tinykv-sync-shuttle"] = set()

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use tinykv_cluster::{Cluster, Node, http, scenario};
+use tinykv_harness::{Cluster, Node, http, scenario};
 
 use crate::{binary, within_limit};
 

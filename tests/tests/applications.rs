@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tinykv_client::ClientBuilder;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, scenario};
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::filter::Targets;

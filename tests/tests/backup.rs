@@ -22,11 +22,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tinykv_client::{Bytes, Options, RawClient};
-use tinykv_cluster::fixtures::{await_archive, await_cut};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, FakeClock, pause_between_polls, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::fixtures::{await_archive, await_cut};
+use tinykv_harness::operator::split;
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, FakeClock, pause_between_polls, scenario};
 use tokio::time::Instant;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ async fn cluster(stores: usize) -> Cluster {
 /// Starts one store and one member whose wall clock is ahead. Returns `None` if the test is skipped.
 async fn cluster_with_clock(seconds_ahead: i64) -> Option<(FakeClock, Cluster)> {
     if let Some(reason) = FakeClock::missing_requirement() {
-        tinykv_cluster::skip("an archive with a wrong clock", &reason);
+        tinykv_harness::skip("an archive with a wrong clock", &reason);
         return None;
     }
     let mut planned = Cluster::new(crate::binary(), 1, 1).expect("a plan");

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::chaos::{self, Nemesis, Options, RunOutcome};
+use tinykv_harness::chaos::{self, Nemesis, Options, RunOutcome};
 
 #[test]
 fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
@@ -24,7 +24,7 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         Ok(RunOutcome::Done((reports, skipped))) => {
             assert_eq!((reports.len(), skipped.len()), (2, 0), "{skipped:?}");
         }
-        Ok(RunOutcome::Skipped(reason)) => tinykv_cluster::skip("chaos", &reason),
+        Ok(RunOutcome::Skipped(reason)) => tinykv_harness::skip("chaos", &reason),
         Ok(RunOutcome::Interrupted) => panic!("interrupted"),
         Err(problem) => panic!("{problem}"),
     }

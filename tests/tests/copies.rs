@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use tinykv_cluster::{Cluster, Node, http};
+use tinykv_harness::{Cluster, Node, http};
 use tokio::time::timeout;
 
 /// Timeout of each step.

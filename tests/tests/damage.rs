@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tinykv_client::{Bytes, Options, RawClient};
-use tinykv_cluster::rot::{damage_table, wait_until_repaired};
-use tinykv_cluster::{Cluster, Node, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::rot::{damage_table, wait_until_repaired};
+use tinykv_harness::{Cluster, Node, scenario};
 use tokio::time::{Instant, interval};
 
 const PATIENCE: Duration = Duration::from_secs(120);

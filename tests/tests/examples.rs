@@ -7,9 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tinykv_client::{Options, RawClient};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, scenario};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -33,7 +33,7 @@ struct Process {
 fn with_example(name: &str, split_key: &str, test: impl AsyncFnOnce(&mut Example) -> Outcome) {
     let program = crate::binary().with_file_name("examples").join(name);
     if !program.exists() {
-        return tinykv_cluster::skip(name, "it needs `cargo build --examples`");
+        return tinykv_harness::skip(name, "it needs `cargo build --examples`");
     }
     crate::within_limit(async {
         let cluster = scenario::start(Cluster::new(crate::binary(), 1, 3).expect("a plan")).await?;
@@ -83,7 +83,7 @@ impl Example {
     async fn kill_and_restart(&mut self, store: usize) -> Outcome {
         self.cluster.kill(Node::Store(store))?;
         self.cluster.start(Node::Store(store))?;
-        tinykv_cluster::health::wait_until_healthy(
+        tinykv_harness::health::wait_until_healthy(
             self.cluster.address(Node::Store(store)),
             PATIENCE,
         )

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tinykv_client::{Options, RawClient};
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 use tokio::process::Command;
 use tokio::time::{interval, timeout};
 

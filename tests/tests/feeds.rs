@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tinykv_client::watch::{Change, ChangeKind, WatchError, Watcher};
 use tinykv_client::{Bytes, RawClient, Timestamp, TransactionClient, TransactionOptions};
-use tinykv_cluster::{Cluster, load, scenario};
+use tinykv_harness::{Cluster, load, scenario};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Timeout of one step.

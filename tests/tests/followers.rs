@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use tinykv_client::{Bytes, Options, RawClient, ReadFrom, TransactionClient, TransactionOptions};
-use tinykv_cluster::{Cluster, http, scenario};
+use tinykv_harness::{Cluster, http, scenario};
 use tinykv_proto::kvrpcpb::{Context, GetRequest, RawGetRequest, ScanRequest};
 use tinykv_proto::metapb;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;

@@ -24,8 +24,8 @@ mod tikv_transactions;
 
 use std::time::Duration;
 
-use tinykv_cluster::fixtures::{BORDERS, PYTHON, assert_success, split_cluster};
-use tinykv_cluster::{Cluster, skip};
+use tinykv_harness::fixtures::{BORDERS, PYTHON, assert_success, split_cluster};
+use tinykv_harness::{Cluster, skip};
 
 use crate::{binary, within_limit};
 

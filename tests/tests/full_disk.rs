@@ -8,8 +8,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use tinykv_client::{Options, RawClient, WriteBatch};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, Tmpfs, scenario, skip};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, Tmpfs, scenario, skip};
 use tinykv_types::commands;
 use tinykv_types::rdb::payload;
 

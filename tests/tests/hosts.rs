@@ -10,11 +10,11 @@ mod volumes;
 
 use std::time::Duration;
 
-use tinykv_cluster::health::wait_until_healthy;
-use tinykv_cluster::network::{self, Host, Network};
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, http, operator, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::health::wait_until_healthy;
+use tinykv_harness::network::{self, Host, Network};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, http, operator, scenario};
 
 use crate::{binary, metric, within_limit};
 
@@ -94,7 +94,7 @@ fn until_ready(cluster: &Cluster, node: Node) {
 fn until(cluster: &Cluster, mut holds: impl FnMut() -> bool) {
     let begin = tokio::time::Instant::now();
     while !holds() {
-        tinykv_cluster::pause_between_polls();
+        tinykv_harness::pause_between_polls();
         assert!(begin.elapsed() < PATIENCE, "{}", cluster.logs());
     }
 }
@@ -110,7 +110,7 @@ fn set_random(cluster: &Cluster, key: &str, bytes: usize) {
     let value = random_value(bytes);
     let mut connection = connect(cluster, 0);
     connection
-        .send(&tinykv_cluster::resp::command(&[
+        .send(&tinykv_harness::resp::command(&[
             b"SET",
             key.as_bytes(),
             &value,

@@ -10,9 +10,9 @@ use std::fs::File;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use tinykv_cluster::health::wait_until_replicated;
-use tinykv_cluster::scenario::{Descriptors, DescriptorsReport, descriptors};
-use tinykv_cluster::{Placements, free_ports};
+use tinykv_harness::health::wait_until_replicated;
+use tinykv_harness::scenario::{Descriptors, DescriptorsReport, descriptors};
+use tinykv_harness::{Placements, free_ports};
 
 use crate::{TIME_LIMIT, binary, playground_offset, within_limit};
 

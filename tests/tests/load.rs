@@ -3,9 +3,9 @@
 use std::assert_matches;
 use std::thread;
 
-use tinykv_cluster::operator::split;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, Usage, scenario};
+use tinykv_harness::operator::split;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, Usage, scenario};
 
 use crate::{TIME_LIMIT, binary, within_limit};
 
@@ -249,7 +249,7 @@ fn reads_that_are_known_to_be_large_run_only_once() {
 fn large_puts_beyond_the_memory_are_refused_as_busy_and_repeated() {
     let cluster = one_store(&["--memory", "128MiB"]);
     within_limit(async {
-        let client = tinykv_cluster::load::client(&cluster.placements(), TIME_LIMIT).await?;
+        let client = tinykv_harness::load::client(&cluster.placements(), TIME_LIMIT).await?;
         let puts = (0..32).map(|number| client.put(format!("k{number}"), vec![number; 1 << 20]));
         futures::future::try_join_all(puts)
             .await

@@ -31,8 +31,8 @@ mod unreachable;
 use std::net::TcpListener;
 use std::path::Path;
 
-use tinykv_cluster::fixtures::{TIME_LIMIT, within_limit};
-use tinykv_cluster::{Cluster, Node, free_ports, http};
+use tinykv_harness::fixtures::{TIME_LIMIT, within_limit};
+use tinykv_harness::{Cluster, Node, free_ports, http};
 use tinykv_test_environment as _;
 
 /// Returns the program that runs every role and the command-line tool.

@@ -1,7 +1,7 @@
 //! Tests processes whose regions fill their share of the memory.
 
-use tinykv_cluster::cost::anonymous_bytes;
-use tinykv_cluster::{Cluster, Node, http, pause_between_polls, scenario};
+use tinykv_harness::cost::anonymous_bytes;
+use tinykv_harness::{Cluster, Node, http, pause_between_polls, scenario};
 use tokio::time::Instant;
 
 use crate::{TIME_LIMIT, binary, within_limit};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, scenario};
 use tokio::time::Instant;
 
 use crate::{binary, within_limit};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::{Cluster, Node};
 
 const RECORDS: usize = 500;
 

@@ -10,8 +10,8 @@ mod sources;
 mod strings;
 mod to_redis;
 
-use tinykv_cluster::Cluster;
-use tinykv_cluster::resp::{Answer, Connection, command};
+use tinykv_harness::Cluster;
+use tinykv_harness::resp::{Answer, Connection, command};
 
 /// The number of keys that [`fill`] writes.
 const KEYS: u64 = 10;

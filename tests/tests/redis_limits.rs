@@ -11,8 +11,8 @@ mod store;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tinykv_cluster::resp::{Answer, command};
 use tinykv_env::Prng;
+use tinykv_harness::resp::{Answer, command};
 use tinykv_types::commands;
 
 use forms::{ARGUMENTS_MAX, Form, Shape};

@@ -31,8 +31,8 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use tinykv_client::{Credentials, Options, RawClient, Tls};
-use tinykv_cluster::{Cluster, Node};
 use tinykv_env::OsEnv;
+use tinykv_harness::{Cluster, Node};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::{interval, timeout};
@@ -194,12 +194,12 @@ impl Secured {
     async fn until_healthy(&self) {
         for node in self.cluster.nodes() {
             let healthy =
-                tinykv_cluster::health::wait_until_healthy(self.cluster.address(node), PATIENCE)
+                tinykv_harness::health::wait_until_healthy(self.cluster.address(node), PATIENCE)
                     .await;
             assert_eq!(healthy, Ok(()), "{}", self.cluster.logs());
         }
         self.until("healthy", async || {
-            tinykv_cluster::shows_started_cluster(&self.ctl("status").await)
+            tinykv_harness::shows_started_cluster(&self.ctl("status").await)
         })
         .await;
     }

@@ -9,8 +9,8 @@ mod way_out;
 
 use bytes::Bytes;
 use tinykv_client::RawClient;
-use tinykv_cluster::{Cluster, Node, Tmpfs, load, pause_between_polls, scenario, skip};
 use tinykv_env::Prng;
+use tinykv_harness::{Cluster, Node, Tmpfs, load, pause_between_polls, scenario, skip};
 use tokio::time::Instant;
 
 use crate::{TIME_LIMIT, binary, metric, within_limit};

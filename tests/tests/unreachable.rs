@@ -2,7 +2,7 @@
 //! address.
 
 use serde_json::Value;
-use tinykv_cluster::{Cluster, Node, free_ports};
+use tinykv_harness::{Cluster, Node, free_ports};
 
 /// Returns the `store list` entry of the store with this address, if there is one.
 fn at<'a>(stores: &'a Value, address: &str) -> Option<&'a Value> {

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 /// Runs the role or the command that `arguments` name, and returns the exit code of the process.
 pub fn main(mut arguments: Vec<OsString>) -> ExitCode {
-    tinykv_process::program::set_version(tinykv_commit::VERSION);
+    tinykv_process::program::set_version(tinykv_build_id::VERSION);
     let (name, server): (_, fn(_) -> _) = match arguments.get(1).and_then(|it| it.to_str()) {
         Some("role-placement") => ("tinykv-placement", tinykv_placement::main),
         Some("role-store") => ("tinykv-store", tinykv_store::main),

@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tinykv_process::program::set_version(tinykv_commit::VERSION);
+    tinykv_process::program::set_version(tinykv_build_id::VERSION);
     tinykv_placement::main(std::env::args_os().collect())
 }

@@ -16,9 +16,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use tinykv_cluster::health::wait_until_healthy;
-use tinykv_cluster::layout::{Layout, NO_LOAD_SPLITS};
-use tinykv_cluster::{Cluster, Node, bench, scenario};
+use tinykv_harness::health::wait_until_healthy;
+use tinykv_harness::layout::{Layout, NO_LOAD_SPLITS};
+use tinykv_harness::{Cluster, Node, bench, scenario};
 
 use load::Load;
 use meter::{Cost, is_shard};

@@ -4,7 +4,7 @@ use std::io::{self, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde::de::DeserializeOwned;
-use tinykv_cluster::Site;
+use tinykv_harness::Site;
 
 /// A running process. Dropping it sends SIGTERM and waits for the process to exit.
 #[derive(Debug)]

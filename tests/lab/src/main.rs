@@ -29,7 +29,7 @@ use clap::Parser;
 use tinykv_ctl as _;
 
 /// The commit recorded in the ledger. This program may be older than the checkout in which it runs.
-const BUILT_FROM: Option<&str> = Some(tinykv_commit::COMMIT);
+const BUILT_FROM: Option<&str> = Some(tinykv_build_id::COMMIT);
 
 fn main() -> ExitCode {
     command::Command::parse().run()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::{Instant, interval};
 
-use tinykv_cluster::Site;
+use tinykv_harness::Site;
 
 /// Timeout for a system to respond after it starts.
 const START_TIME_MAX: Duration = Duration::from_secs(60);

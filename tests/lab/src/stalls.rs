@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use tinykv_client::{Options, RawClient};
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::{Cluster, scenario};
 use tokio::time::Instant;
 
 use crate::etcd::{self, Etcd};
@@ -95,7 +95,7 @@ async fn measure_tinykv(args: &Args) -> Outcome<()> {
 
 async fn measure_etcd(args: &Args) -> Outcome<()> {
     if let Err(why) = processes::check(&args.etcd, etcd::INSTALL_HINT) {
-        tinykv_cluster::skip("etcd's stalls", &why);
+        tinykv_harness::skip("etcd's stalls", &why);
         return Ok(());
     }
     let etcd = Etcd::start(&args.etcd, &std::env::temp_dir(), ETCD_CONNECTIONS, drop).await?;

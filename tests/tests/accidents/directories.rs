@@ -1,6 +1,6 @@
 //! Runs each cell of the matrix of directories in `docs/contributing/invariants.md` (D9).
 
-use tinykv_cluster::resp::{Answer, Connection};
+use tinykv_harness::resp::{Answer, Connection};
 
 use super::*;
 

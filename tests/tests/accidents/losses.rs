@@ -1,7 +1,7 @@
 //! Regions whose only replica is away, lost or damaged (D11).
 
-use tinykv_cluster::rot::damage_table;
 use tinykv_env::Prng;
+use tinykv_harness::rot::damage_table;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Old and empty members beside a newer state or another cluster (D9, M12, M14, M16).
 
-use tinykv_cluster::ProcessConfig;
+use tinykv_harness::ProcessConfig;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Stores that are silent or replaced while their regions change (D9, M10).
 
-use tinykv_cluster::operator;
+use tinykv_harness::operator;
 
 use super::*;
 

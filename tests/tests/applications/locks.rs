@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use tinykv_client::lock::{LockError, LockOptions, Loss};
 use tinykv_client::{AnyError, Error, Expect, Scan, WriteBatch};
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tokio::time::timeout;
 
 use super::{Events, with_cluster};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tinykv_client::testing::{Playground, PlaygroundError, PlaygroundOptions};
-use tinykv_cluster::free_ports;
+use tinykv_harness::free_ports;
 
 use super::{Outcome, PATIENCE};
 

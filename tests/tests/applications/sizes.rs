@@ -5,7 +5,7 @@ use std::time::Duration;
 use prost::Message;
 use tinykv_client::placement::Link;
 use tinykv_client::{Bytes, ClientBuilder, Scan};
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::{Cluster, Node, scenario};
 use tinykv_keys::KEY_BYTES_MAX;
 use tinykv_proto::placement::OverviewRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,10 +4,10 @@ use std::assert_matches;
 use std::fs;
 
 use tinykv_client::{Credentials, LeaderCalls, TransactionClient, TransactionOptions};
-use tinykv_cluster::abandon::{self, PRIMARY, SECONDARY};
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, ProcessConfig, Site, Tmpfs, free_ports, scenario};
 use tinykv_command::locking::Decision;
+use tinykv_harness::abandon::{self, PRIMARY, SECONDARY};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, ProcessConfig, Site, Tmpfs, free_ports, scenario};
 
 use super::{PATIENCE, archived_time, await_archive, await_cut, cluster, files, fill};
 
@@ -149,7 +149,7 @@ async fn a_full_archive_fails_no_write_and_fills_no_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let mount = |name, bytes| Tmpfs::create(&dir.path().join(name), bytes);
     let Some((target, disk)) = mount("target", 1 << 20).zip(mount("disk", 700 << 20)) else {
-        return tinykv_cluster::skip("a full archive", "it needs root");
+        return tinykv_harness::skip("a full archive", "it needs root");
     };
     let process = |data_dir| {
         vec![ProcessConfig {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tinykv_cluster::resp::Connection;
+use tinykv_harness::resp::Connection;
 
 use super::{cluster, files, fill};
 

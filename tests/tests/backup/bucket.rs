@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::{Cluster, Node, scenario};
 
 use super::{await_cut, cluster, files, fill, start, wait_until};
 

@@ -1,7 +1,7 @@
 //! No copy of a key expires early, also if its cluster's time lagged behind the wall clock.
 
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, FakeClock, Node, scenario};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, FakeClock, Node, scenario};
 
 use super::{await_archive, await_cut, cluster, cluster_with_clock};
 

@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use tinykv_cluster::{Cluster, Node, Tmpfs, scenario, skip};
+use tinykv_harness::{Cluster, Node, Tmpfs, scenario, skip};
 
 use super::{cluster, files, fill};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::{Cluster, Node};
 
 use super::{
     await_archive, await_cut, cluster, cluster_with_clock, files, is_read_only,

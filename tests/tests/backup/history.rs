@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use tinykv_backup::manifest::format_ms;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, scenario};
 use tinykv_env::OsEnv;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, scenario};
 use tokio::time::sleep;
 
 use super::{

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tinykv_client::WriteBatch;
 use tinykv_client::lock::LockOptions;
-use tinykv_cluster::resp::Connection;
+use tinykv_harness::resp::Connection;
 
 use super::{client, cluster};
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 
 use tinykv_client::{RawClient, TransactionClient, TransactionOptions, WriteBatch};
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 use tokio::task::JoinSet;
 
 use super::bucket::{Bucket, URL};

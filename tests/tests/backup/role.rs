@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use tinykv_cluster::resp::{Answer, Connection, command};
-use tinykv_cluster::{Cluster, http};
+use tinykv_harness::resp::{Answer, Connection, command};
+use tinykv_harness::{Cluster, http};
 
 use super::{is_read_only, primary_and_standby, wait_until};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use tinykv_client::Expiry;
-use tinykv_cluster::http;
-use tinykv_cluster::operator::split;
+use tinykv_harness::http;
+use tinykv_harness::operator::split;
 
 use super::{PATIENCE, client, cluster, files, fill};
 

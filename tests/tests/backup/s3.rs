@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use tinykv_cluster::free_ports;
-use tinykv_cluster::minio::{self, SECRET};
+use tinykv_harness::free_ports;
+use tinykv_harness::minio::{self, SECRET};
 
 use super::faults::assert_all_whole;
 use super::{cluster, fill};
@@ -13,7 +13,7 @@ const URL: &str = "s3://bucket/nightly";
 #[tokio::test]
 async fn backups_handle_s3_refusals_and_outages() {
     let Ok(program) = std::env::var("TINYKV_TEST_MINIO") else {
-        return tinykv_cluster::skip("backups to S3", "TINYKV_TEST_MINIO is not set");
+        return tinykv_harness::skip("backups to S3", "TINYKV_TEST_MINIO is not set");
     };
     let (cluster, address) = (
         cluster(1).await,

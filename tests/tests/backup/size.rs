@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use tinykv_cluster::load::Load;
-use tinykv_cluster::{Cluster, Node, Tmpfs};
+use tinykv_harness::load::Load;
+use tinykv_harness::{Cluster, Node, Tmpfs};
 
 use super::{PATIENCE, client, cluster, fill};
 
@@ -82,7 +82,7 @@ async fn the_temporary_cluster_inherits_no_settings() {
 async fn a_small_temporary_directory_is_refused_with_the_space_that_is_enough() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some(disk) = Tmpfs::create(&dir.path().join("disk"), 600 << 20) else {
-        return tinykv_cluster::skip("a small TMPDIR", "it needs root");
+        return tinykv_harness::skip("a small TMPDIR", "it needs root");
     };
     let cluster = cluster(1).await;
     fill(&cluster, 1).await;

@@ -1,6 +1,6 @@
 //! `status` counts only backups that still exist.
 
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 
 use super::cluster;
 

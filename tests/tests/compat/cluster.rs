@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, Node, ProcessConfig, Site, free_ports, http, scenario};
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, Node, ProcessConfig, Site, free_ports, http, scenario};
 
 use super::{archive, binary, versions, versions_with};
 

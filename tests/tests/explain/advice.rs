@@ -1,7 +1,7 @@
 //! The commands that `status` suggests must work when they are suggested. The output of `status`
 //! and `region list` must be current.
 
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::{Cluster, Node};
 
 use super::{items, number, planned, until};
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 use tokio::io::AsyncWriteExt;
 
 use super::mistakes::printed;
 use super::{client, ctl, items, planned};
 
 async fn started() -> Cluster {
-    let started = tinykv_cluster::scenario::start(planned(1, 1)).await;
+    let started = tinykv_harness::scenario::start(planned(1, 1)).await;
     started.expect("started")
 }
 

@@ -11,8 +11,8 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
 use tinykv_client::Bytes;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, health, http};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, health, http};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tinykv_client::RawClient;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, Usage, http, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, Usage, http, scenario};
 use tinykv_proto::placement::DashboardRequest;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_tls::Credentials;
@@ -40,7 +40,7 @@ async fn the_dashboard_shows_the_cluster_state() {
         std::env::var("TINYKV_TEST_NODE_MODULES"),
         std::env::var("TINYKV_TEST_CHROMIUM"),
     ) else {
-        return tinykv_cluster::skip(
+        return tinykv_harness::skip(
             "the dashboard in a browser",
             "it needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES",
         );

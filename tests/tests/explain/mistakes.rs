@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, http};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, http};
 use tinykv_proto::etcdserverpb::RangeRequest;
 use tinykv_proto::etcdserverpb::kv_client::KvClient;
 use tokio::io::{AsyncBufReadExt, BufReader};

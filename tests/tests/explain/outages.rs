@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tinykv_client::{Credentials, Options, RawClient};
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, Node, http};
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, Node, http};
 use tinykv_proto::placement::DashboardRequest;
 use tinykv_proto::placement::placement_client::PlacementClient;
 

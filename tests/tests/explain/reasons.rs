@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, stream};
 use serde_json::Value;
 use tinykv_client::Bytes;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node};
 use tinykv_env::Prng;
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node};
 use tokio::time::Instant;
 
 use super::{PATIENCE, client, items, number, planned, size, until};

@@ -1,7 +1,7 @@
 //! Placement rules in a cluster of three zones.
 
-use tinykv_cluster::health::{leading_member, overview};
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::health::{leading_member, overview};
+use tinykv_harness::{Cluster, Node};
 
 use super::{client, items, number, planned, until};
 
@@ -12,7 +12,7 @@ async fn leaders_are_in_the_preferred_zone_leave_when_it_is_lost_and_return() {
         cluster.add_arguments(Node::Placement(zone), &["--labels", label]);
         cluster.add_arguments(Node::Store(zone), &["--labels", label]);
     }
-    let mut cluster = tinykv_cluster::scenario::start(cluster)
+    let mut cluster = tinykv_harness::scenario::start(cluster)
         .await
         .expect("started");
     let (client, zone) = (client(&cluster), [Node::Placement(2), Node::Store(2)]);

@@ -16,7 +16,7 @@ use std::fmt::Write;
 use std::process::Stdio;
 
 use serde_json::Value;
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::{Cluster, Node};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{ctl, planned, until};
@@ -47,7 +47,7 @@ async fn command_output_matches_the_transcript() {
     let is_update = std::env::var_os("UPDATE_TRANSCRIPT").is_some();
     let mut names = vec![("@offset", crate::playground_offset().to_string())];
     // Ports for members that are never started.
-    let ports = tinykv_cluster::free_ports(2).expect("ports");
+    let ports = tinykv_harness::free_ports(2).expect("ports");
     names.extend([
         ("@second", ports[0].to_string()),
         ("@third", ports[1].to_string()),
@@ -112,7 +112,7 @@ async fn command_output_matches_the_transcript() {
     }
 }
 
-fn signal_stores(cluster: &mut tinykv_cluster::Cluster, pauses: bool) {
+fn signal_stores(cluster: &mut tinykv_harness::Cluster, pauses: bool) {
     let signal = if pauses { libc::SIGSTOP } else { libc::SIGCONT };
     for node in cluster.nodes() {
         if matches!(node, Node::Store(_)) && cluster.process_id(node).is_some() {

@@ -1,9 +1,9 @@
 //! `rule list` and the metrics show the use of each prefix (F5).
 
 use serde_json::Value;
-use tinykv_cluster::health::{leading_member, overview};
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, http};
+use tinykv_harness::health::{leading_member, overview};
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, http};
 
 use super::{client, ctl, items, number, planned, until};
 
@@ -16,7 +16,7 @@ async fn usages(cluster: &Cluster) -> Option<Vec<Value>> {
 
 #[tokio::test]
 async fn a_prefix_shows_its_own_keys_or_nothing_also_under_a_new_leader() {
-    let mut cluster = tinykv_cluster::scenario::start(planned(3, 1))
+    let mut cluster = tinykv_harness::scenario::start(planned(3, 1))
         .await
         .expect("started");
     let client = client(&cluster);
@@ -59,7 +59,7 @@ async fn a_prefix_shows_its_own_keys_or_nothing_also_under_a_new_leader() {
 
 #[tokio::test]
 async fn the_reads_of_a_prefix_include_those_that_followers_serve() {
-    let started = tinykv_cluster::scenario::start(planned(1, 3)).await;
+    let started = tinykv_harness::scenario::start(planned(1, 3)).await;
     let cluster = started.expect("started");
     // The first store leads all regions, and each store reads only the prefix with its number.
     for store in 0..3 {

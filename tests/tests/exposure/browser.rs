@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use tinykv_cluster::fixtures::assert_success;
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::fixtures::assert_success;
+use tinykv_harness::{Cluster, Node};
 
 use crate::binary;
 
@@ -21,7 +21,7 @@ fn assert_unharmed_by_browser(cluster: &Cluster, login: &str, token: Option<&str
         std::env::var("TINYKV_TEST_NODE_MODULES"),
         std::env::var("TINYKV_TEST_CHROMIUM"),
     ) else {
-        return tinykv_cluster::skip(
+        return tinykv_harness::skip(
             "web pages in a browser",
             "it needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES",
         );

@@ -1,7 +1,7 @@
 //! Checks the rules for addresses beyond loopback, in a network of the test's own.
 
-use tinykv_cluster::network::{self, Host};
-use tinykv_cluster::{Node, http, load};
+use tinykv_harness::network::{self, Host};
+use tinykv_harness::{Node, http, load};
 use tokio::process::Command;
 
 use crate::{TIME_LIMIT, binary, within_limit};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tinykv_client::watch::{ChangeKind, Watch};
 use tinykv_client::{Bytes, TransactionClient, TransactionOptions, WriteBatch};
-use tinykv_cluster::abandon::{self, PRIMARY, SECONDARY};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::resp::Connection;
+use tinykv_harness::abandon::{self, PRIMARY, SECONDARY};
+use tinykv_harness::operator::split;
+use tinykv_harness::resp::Connection;
 use tinykv_keys::VALUE_BYTES_MAX;
 
 use super::{Checked, PATIENCE, Site, commit, describe, receive, with_site};

@@ -2,10 +2,10 @@
 
 use tinykv_client::watch::{Position, Watch, Watcher};
 use tinykv_client::{Bytes, Transaction};
-use tinykv_cluster::health::store_of;
-use tinykv_cluster::operator::{merge, region_of, split};
-use tinykv_cluster::relocation::move_to_free_store;
-use tinykv_cluster::{Node, scenario};
+use tinykv_harness::health::store_of;
+use tinykv_harness::operator::{merge, region_of, split};
+use tinykv_harness::relocation::move_to_free_store;
+use tinykv_harness::{Node, scenario};
 
 use super::{Checked, PATIENCE, Site, receive, with_site};
 

@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use tinykv_client::watch::{Position, Watch, WatchError};
 use tinykv_client::{TransactionClient, TransactionOptions};
-use tinykv_cluster::load;
+use tinykv_harness::load;
 
 use super::{Checked, PATIENCE, Site, ending, receive, with_site};
 

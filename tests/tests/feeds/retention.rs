@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::watch::{Position, Watch, WatchError};
-use tinykv_cluster::operator::split;
+use tinykv_harness::operator::split;
 use tokio::time::interval;
 
 use super::{Checked, PATIENCE, Site, ending, receive, with_site};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use tinykv_cluster::operator::split;
+use tinykv_harness::operator::split;
 
 use super::{PYTHON, SPLIT_LIMIT, assert_success, cluster, skip};
 use crate::within_limit;

@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use tinykv_cluster::health::wait_until_healthy;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::scenario::Application::{Bullmq, Ioredis, Php, RedisPy, Ruby, RubyCluster};
-use tinykv_cluster::scenario::{self, JobQueue, Outage, agreed_primary};
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::health::wait_until_healthy;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::scenario::Application::{Bullmq, Ioredis, Php, RedisPy, Ruby, RubyCluster};
+use tinykv_harness::scenario::{self, JobQueue, Outage, agreed_primary};
+use tinykv_harness::{Cluster, Node};
 
 use super::skip;
 use crate::{binary, within_limit};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use tinykv_cluster::free_ports;
+use tinykv_harness::free_ports;
 use tokio::net::TcpStream;
 
 use super::{cluster, skip, within_limit};

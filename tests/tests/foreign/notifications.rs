@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, http};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, http};
 
 use super::oracle::Oracle;
 use super::pubsub::{

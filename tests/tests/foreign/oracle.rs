@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use tinykv_cluster::resp::{Answer, Connection, command};
+use tinykv_harness::resp::{Answer, Connection, command};
 
 use super::{cluster, skip};
 

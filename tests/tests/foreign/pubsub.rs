@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use tinykv_cluster::health::{wait_until_healthy, wait_until_replicated};
-use tinykv_cluster::resp::{Answer, Connection, command};
-use tinykv_cluster::{Cluster, Node, ProcessConfig, free_ports, http, scenario};
+use tinykv_harness::health::{wait_until_healthy, wait_until_replicated};
+use tinykv_harness::resp::{Answer, Connection, command};
+use tinykv_harness::{Cluster, Node, ProcessConfig, free_ports, http, scenario};
 
 use crate::{TIME_LIMIT, binary, within_limit};
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::{Cluster, scenario};
 
 use super::{cluster, key, skip};
 use crate::{binary, within_limit};

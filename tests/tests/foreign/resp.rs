@@ -4,8 +4,8 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io;
 
-use tinykv_cluster::Node;
-use tinykv_cluster::resp::{Answer, Connection, command};
+use tinykv_harness::Node;
+use tinykv_harness::resp::{Answer, Connection, command};
 
 use super::{cluster, key};
 

@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, scenario};
 
 use super::SPLIT_LIMIT;
 use super::resp_units::Client;

@@ -2,8 +2,8 @@
 
 use std::thread;
 
-use tinykv_cluster::layout::Layout;
-use tinykv_cluster::{Cluster, Node, bench, scenario};
+use tinykv_harness::layout::Layout;
+use tinykv_harness::{Cluster, Node, bench, scenario};
 
 use super::resp_units::Client;
 use crate::{binary, metric, within_limit};

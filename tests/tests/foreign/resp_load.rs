@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::scenario::{connections, slow_readers, transactions};
+use tinykv_harness::scenario::{connections, slow_readers, transactions};
 
 use super::{binary, within_limit};
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use tinykv_cluster::operator::split;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::operator::split;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, scenario};
 
 use super::{BORDERS, SPLIT_LIMIT, cluster, key};
 use crate::{binary, within_limit};
@@ -277,7 +277,7 @@ fn a_loaded_script_runs_on_all_stores_until_it_is_flushed() {
     cluster.kill(Node::Store(0)).expect("killed");
     cluster.start(Node::Store(0)).expect("started");
     let reopened = (0..600).find_map(|_| {
-        tinykv_cluster::pause_between_polls();
+        tinykv_harness::pause_between_polls();
         Connection::open(&cluster.resp()[0]).ok()
     });
     clients[0] = Client(reopened.expect("the store listens"));

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use tikv_client::transaction::ResolveLocksOptions;
 use tikv_client::{Config, TransactionClient};
-use tinykv_cluster::Placements;
-use tinykv_cluster::operator::{merge, split};
-use tinykv_cluster::relocation::move_to_free_store;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::Placements;
+use tinykv_harness::operator::{merge, split};
+use tinykv_harness::relocation::move_to_free_store;
+use tinykv_harness::{Cluster, scenario};
 
 use super::tikv_transactions::{ACCOUNTS, BALANCE, total, transfer, way};
 use super::{BORDERS, SPLIT_LIMIT, binary, key, within_limit};

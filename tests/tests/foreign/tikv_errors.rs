@@ -10,8 +10,8 @@ use tikv_client::{
     TransactionOptions,
 };
 use tinykv_client::Timestamp;
-use tinykv_cluster::health::store_of;
-use tinykv_cluster::{Cluster, Node, abandon, scenario};
+use tinykv_harness::health::store_of;
+use tinykv_harness::{Cluster, Node, abandon, scenario};
 use tinykv_proto::kvrpcpb;
 
 use super::{cluster, key, within_limit};

@@ -1,7 +1,7 @@
 //! Addresses that change, are reused, or take long to look up.
 
-use tinykv_cluster::packages::Packages;
-use tinykv_cluster::skip;
+use tinykv_harness::packages::Packages;
+use tinykv_harness::skip;
 
 use super::*;
 

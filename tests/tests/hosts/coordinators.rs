@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use tinykv_client::{Expect, Options, RawClient, WriteBatch};
-use tinykv_cluster::resp::command;
+use tinykv_harness::resp::command;
 
 use super::*;
 
@@ -148,7 +148,7 @@ impl Transaction {
             .put(self.counter.clone(), "1")
             .put(self.key.clone(), self.value.clone());
         within_limit(async {
-            let client = tinykv_cluster::load::client(placements, PATIENCE).await?;
+            let client = tinykv_harness::load::client(placements, PATIENCE).await?;
             match client.write_if(expected, batch).await {
                 Ok(true) => Ok(Outcome::Applied),
                 Err(error) if error.is_undetermined() => Ok(Outcome::Undetermined),
@@ -177,7 +177,7 @@ impl Transaction {
     fn assert_atomic(&self, cluster: &Cluster, outcome: Outcome) {
         let [counter, value] = [&self.counter, &self.key].map(|key| {
             within_limit(async {
-                let client = tinykv_cluster::load::client(&cluster.placements(), PATIENCE).await?;
+                let client = tinykv_harness::load::client(&cluster.placements(), PATIENCE).await?;
                 client.get(key.clone()).await.map_err(|it| it.to_string())
             })
         });

@@ -1,7 +1,7 @@
 //! The causes that `status` and `doctor` name.
 
-use tinykv_cluster::ProcessConfig;
-use tinykv_cluster::health::wait_until_replicated;
+use tinykv_harness::ProcessConfig;
+use tinykv_harness::health::wait_until_replicated;
 
 use super::*;
 

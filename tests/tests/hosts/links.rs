@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_client::WriteBatch;
-use tinykv_cluster::resp::command;
+use tinykv_harness::resp::command;
 
 use super::*;
 
@@ -141,7 +141,7 @@ fn a_large_raw_transaction_commits_on_slow_links() {
         let value = Bytes::from(random_value(4_000_000));
         let batch = WriteBatch::new().put("a", "1").put("key", value.clone());
         let found = within_limit(async {
-            let client = tinykv_cluster::load::client(&cluster.placements(), PATIENCE).await?;
+            let client = tinykv_harness::load::client(&cluster.placements(), PATIENCE).await?;
             client.write(batch).await.map_err(|it| it.to_string())?;
             client.get("key").await.map_err(|it| it.to_string())
         });
@@ -201,7 +201,7 @@ fn the_first_batch_of_a_distant_client_spans_many_regions() {
         network.set_round_trip(Duration::from_millis(200));
         let pairs = Vec::from_iter(keys.iter().map(|it| (it.clone(), it.clone())));
         let new_client =
-            || tinykv_cluster::load::client(&placements[1..2], Duration::from_secs(10));
+            || tinykv_harness::load::client(&placements[1..2], Duration::from_secs(10));
         let found = within_limit(async {
             let written = new_client().await?.batch_put(pairs.clone()).await;
             written.map_err(|error| error.to_string())?;

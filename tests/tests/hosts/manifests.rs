@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use tinykv_cluster::manifests::{self, Outcome};
+use tinykv_harness::manifests::{self, Outcome};
 
 use super::*;
 
 fn run(scenario: impl AsyncFnOnce(&Path, &mut Network) -> Outcome + Send) {
     if let Some(reason) = manifests::missing_requirement() {
-        return tinykv_cluster::skip("manifests", &reason);
+        return tinykv_harness::skip("manifests", &reason);
     }
     network::within("manifests", |network| {
         within_limit(async {

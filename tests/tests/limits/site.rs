@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::health::overview;
-use tinykv_cluster::operator::region_of;
-use tinykv_cluster::{Cluster, Node, Usage, scenario};
+use tinykv_harness::health::overview;
+use tinykv_harness::operator::region_of;
+use tinykv_harness::{Cluster, Node, Usage, scenario};
 use tinykv_proto::kvrpcpb::Context;
 use tinykv_proto::pdpb::RequestHeader;
 use tinykv_tls::Channel;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tinykv_cluster::Cluster;
-use tinykv_cluster::resp::{Answer, Connection, command};
 use tinykv_env::Prng;
+use tinykv_harness::Cluster;
+use tinykv_harness::resp::{Answer, Connection, command};
 
 use super::{KEYS, contents, export, fill, run, start};
 
@@ -184,7 +184,7 @@ fn expired_fields_stay_out_of_backups_and_exports() {
         &format!("HPEXPIRE h 1 FIELDS 2000 {}", names.join(" ")),
     );
     while run(&mut redis, "HLEN h") != [Answer::Integer(1)] {
-        tinykv_cluster::pause_between_polls();
+        tinykv_harness::pause_between_polls();
     }
     create(&cluster);
     let plan = cluster.json("restore b --dry-run");

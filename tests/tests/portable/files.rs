@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
-use tinykv_cluster::resp::Answer;
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::resp::Answer;
+use tinykv_harness::{Cluster, Node};
 
 use super::{KEYS, contents, export, fill, run, start};
 

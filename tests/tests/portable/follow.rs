@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use tinykv_cluster::Cluster;
-use tinykv_cluster::resp::{Answer, Connection, command};
-use tinykv_cluster::scenario::JobQueue;
 use tinykv_env::Prng;
+use tinykv_harness::Cluster;
+use tinykv_harness::resp::{Answer, Connection, command};
+use tinykv_harness::scenario::JobQueue;
 
 use super::from_redis::Server;
 use super::{LIBRARY, run, start};
@@ -215,7 +215,7 @@ fn a_busy_redis_is_moved_across_two_kills_and_back() {
     let mut jobs =
         has_bullmq.then(|| Process::start(JobQueue::Bullmq.driver(&address).as_std_mut()));
     if jobs.is_none() {
-        tinykv_cluster::skip("BullMQ during a move", "run .ci/install");
+        tinykv_harness::skip("BullMQ during a move", "run .ci/install");
     }
     let (follow, random) = (
         format!("import redis://{address} --follow"),

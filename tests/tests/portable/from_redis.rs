@@ -3,8 +3,8 @@
 use std::assert_matches;
 use std::process::{Child, Command, Stdio};
 
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, free_ports, skip};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, free_ports, skip};
 
 use super::files::spawn;
 use super::{LIBRARY, contents, fill, run, start};

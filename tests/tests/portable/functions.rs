@@ -2,8 +2,8 @@
 
 use std::assert_matches;
 
-use tinykv_cluster::Cluster;
-use tinykv_cluster::resp::{Answer, Connection};
+use tinykv_harness::Cluster;
+use tinykv_harness::resp::{Answer, Connection};
 
 use super::{export, run};
 

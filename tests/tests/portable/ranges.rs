@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tinykv_client::lock::LockOptions;
 use tinykv_client::{ClientBuilder, TransactionError};
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 
 use super::files::spawn;
 use super::start;

@@ -1,8 +1,8 @@
 //! Moves from a current Redis, and from servers with the settings that affect a client or a replica.
 
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, free_ports, pause_between_polls};
 use tinykv_env::Prng;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, free_ports, pause_between_polls};
 
 use super::follow::{Process, assert_equal, source_with, texts, write_randomly};
 use super::{LIBRARY, run, start};

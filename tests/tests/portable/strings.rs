@@ -4,9 +4,9 @@ use std::assert_matches;
 
 use tinykv_client::Scope;
 use tinykv_client::watch::{ChangeKind, Watch};
-use tinykv_cluster::resp::Answer;
-use tinykv_cluster::{Node, load};
 use tinykv_command::steps::{Change, Step, StepList, When};
+use tinykv_harness::resp::Answer;
+use tinykv_harness::{Node, load};
 use tinykv_proto::store::WatchRequest;
 use tinykv_proto::store::changes_client::ChangesClient;
 

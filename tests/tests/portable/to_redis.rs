@@ -1,6 +1,6 @@
 //! `export redis://`, to servers that the test starts.
 
-use tinykv_cluster::resp::Answer;
+use tinykv_harness::resp::Answer;
 
 use super::from_redis::Server;
 use super::{KEYS, LIBRARY, contents, fill, run, start};

@@ -3,9 +3,9 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 
-use tinykv_cluster::Node;
-use tinykv_cluster::resp::{Answer, command};
 use tinykv_env::Prng;
+use tinykv_harness::Node;
+use tinykv_harness::resp::{Answer, command};
 
 use super::store::Store;
 

@@ -1,7 +1,7 @@
 //! Expands the forms of `forms.txt` into commands whose parts are as numerous or as long as allowed.
 
-use tinykv_cluster::resp::command;
 use tinykv_env::Prng;
+use tinykv_harness::resp::command;
 use tinykv_keys::VALUE_BYTES_MAX;
 
 /// The number of arguments that a store of 128 MiB accepts.

@@ -5,9 +5,9 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use tinykv_cluster::operator::split;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, Usage, pause_between_polls};
+use tinykv_harness::operator::split;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, Usage, pause_between_polls};
 use tokio::time::Instant;
 
 use crate::{TIME_LIMIT, binary, within_limit};

@@ -1,6 +1,6 @@
 //! Tests third-party clients with TLS and authentication.
 
-use tinykv_cluster::skip;
+use tinykv_harness::skip;
 use tokio::process::Command;
 
 use super::{PASSWORD, Secured, repository};

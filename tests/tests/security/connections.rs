@@ -5,7 +5,7 @@ use std::assert_matches;
 use std::time::Duration;
 
 use tinykv_client::Credentials;
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tinykv_proto::store::WatchRequest;
 use tinykv_proto::store::changes_client::ChangesClient;
 use tinykv_tls::Stream;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use tinykv_tls::RELAY_MARK;
 
 use tinykv_client::Credentials;
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tinykv_process::connections::DIRECT_MARK;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{interval, timeout};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_client::lock::LockOptions;
 use tinykv_client::{Expect, LeaderCalls, TransactionClient, TransactionOptions, WriteBatch};
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd;
 

@@ -26,7 +26,7 @@ fn the_guide_commands_set_up_two_isolated_applications() {
         .output()
         .is_ok_and(|it| it.status.success())
     {
-        return tinykv_cluster::skip("the security guide", "it needs root, unshare and ip");
+        return tinykv_harness::skip("the security guide", "it needs root, unshare and ip");
     }
     let dir = tempfile::tempdir().expect("a directory");
     let mut script = isolated();

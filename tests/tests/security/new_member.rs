@@ -1,7 +1,7 @@
 //! A placement member that has just joined judges no caller before it has the cluster's users.
 
 use tinykv_client::Credentials;
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 

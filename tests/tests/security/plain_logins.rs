@@ -1,7 +1,7 @@
 //! Checks passwords without TLS on the Redis port.
 
 use tinykv_client::Credentials;
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 
 use super::callers::exchange;
 use super::{PASSWORD, Secured};

@@ -6,8 +6,8 @@ use std::fs;
 
 use serde_json::Value;
 use tinykv_client::{Scan, TransactionClient, TransactionError, TransactionOptions};
-use tinykv_cluster::Node;
-use tinykv_cluster::load::Load;
+use tinykv_harness::Node;
+use tinykv_harness::load::Load;
 use tokio::time::timeout;
 
 use super::{PATIENCE, Secured};

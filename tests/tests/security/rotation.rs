@@ -6,7 +6,7 @@ use std::time::Duration;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use tinykv_client::Credentials;
-use tinykv_cluster::exact::ExactLoad;
+use tinykv_harness::exact::ExactLoad;
 
 use super::Secured;
 use super::callers::page;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use tinykv_cluster::Node;
 use tinykv_command::steps::{Change, Step, StepList, When};
+use tinykv_harness::Node;
 use tinykv_proto::{export, kvrpcpb as pb, security, store};
 use tinykv_tls::Channel;
 use tokio::time::Instant;

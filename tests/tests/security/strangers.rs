@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tinykv_client::Credentials;
-use tinykv_cluster::Node;
+use tinykv_harness::Node;
 use tokio::time::Instant;
 
 use super::Secured;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::{ClientBuilder, TransactionClient};
-use tinykv_cluster::{Cluster, abandon, http, scenario};
+use tinykv_harness::{Cluster, abandon, http, scenario};
 use tinykv_proto::kvrpcpb;
 
 use super::{

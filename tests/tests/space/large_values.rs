@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::FileExt;
 
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, Node, scenario};
 
 use super::{MIB, output, pairs_of, planned, store_field, table_mib, wait_until, with_client};
 use crate::within_limit;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::{Cluster, Node, health, scenario};
+use tinykv_harness::{Cluster, Node, health, scenario};
 
 use super::{MIB, on_disks, output, pairs, planned, store_field, wait_until, with_client};
 use crate::within_limit;

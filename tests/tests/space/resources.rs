@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use tinykv_cluster::{Cluster, Node, Tmpfs, http, scenario, skip};
+use tinykv_harness::{Cluster, Node, Tmpfs, http, scenario, skip};
 
 use super::{MIB, output, planned, wait_until};
 use crate::within_limit;

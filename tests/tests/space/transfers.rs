@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use tinykv_cluster::{Cluster, Node, scenario};
+use tinykv_harness::{Cluster, Node, scenario};
 
 use super::{MIB, binary, pairs, wait_until, with_client, within_limit};
 
@@ -64,7 +64,7 @@ fn a_sorted_file_is_loaded_as_tables_that_move_unchanged() {
     wait_until(&cluster, || cluster.json("store list")[1]["state"] == "up");
     let new = cluster.json("store list")[1]["id"].as_u64().expect("an id");
     let stores = (old.parse().expect("an id"), new);
-    within_limit(tinykv_cluster::operator::move_peer(
+    within_limit(tinykv_harness::operator::move_peer(
         &cluster.placements(),
         "k",
         stores,

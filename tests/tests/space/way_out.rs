@@ -1,8 +1,8 @@
 //! A full disk takes deletes, frees their space, and then takes writes again (D8).
 
 use bytes::Bytes;
-use tinykv_cluster::{Cluster, Node, Tmpfs, skip};
 use tinykv_env::Prng;
+use tinykv_harness::{Cluster, Node, Tmpfs, skip};
 
 use super::garbage::{connect, transact};
 use super::{

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 
 struct Site {
     cluster: Cluster,

@@ -1,8 +1,8 @@
 //! Tests unmodified job queues that build on Redis.
 
-use tinykv_cluster::fixtures::PYTHON;
-use tinykv_cluster::scenario::{self, JobQueue};
-use tinykv_cluster::skip;
+use tinykv_harness::fixtures::PYTHON;
+use tinykv_harness::scenario::{self, JobQueue};
+use tinykv_harness::skip;
 
 use crate::{binary, within_limit};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::scenario;
+use tinykv_harness::scenario;
 
 use crate::{binary, within_limit};
 

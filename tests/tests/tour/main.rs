@@ -15,7 +15,7 @@ mod watch_client;
 
 use std::path::Path;
 
-use tinykv_cluster::fixtures::{TIME_LIMIT, within_limit};
+use tinykv_harness::fixtures::{TIME_LIMIT, within_limit};
 use tinykv_test_environment as _;
 
 /// Returns the program that runs every role and the command-line tool.

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use tinykv_cluster::{Cluster, network, scenario};
+use tinykv_harness::{Cluster, network, scenario};
 
 use crate::{binary, within_limit};
 
@@ -48,7 +48,7 @@ fn a_clone_has_the_data_and_none_of_the_later_writes() {
 
     let address = [clone["placement"].as_str().expect("an address").to_owned()];
     let found = within_limit(async {
-        let client = tinykv_cluster::load::client(&address, crate::TIME_LIMIT).await?;
+        let client = tinykv_harness::load::client(&address, crate::TIME_LIMIT).await?;
         client.get("order").await.map_err(|it| it.to_string())
     });
     cluster.json("clone delete trial --yes");

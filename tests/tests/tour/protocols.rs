@@ -1,8 +1,8 @@
 //! Tests TiKV's and Redis's protocols without their clients, which `tikv_python` and `jobs` need.
 
-use tinykv_cluster::abandon::leader;
-use tinykv_cluster::fixtures::split_cluster;
-use tinykv_cluster::resp::{Answer, Connection};
+use tinykv_harness::abandon::leader;
+use tinykv_harness::fixtures::split_cluster;
+use tinykv_harness::resp::{Answer, Connection};
 use tinykv_proto::kvrpcpb::{GetRequest, RawGetRequest};
 
 use crate::{binary, within_limit};

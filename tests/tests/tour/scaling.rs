@@ -1,7 +1,7 @@
 //! Tests that regions split and move by themselves, and that the cluster says why.
 
-use tinykv_cluster::bench::Bench;
-use tinykv_cluster::{Cluster, Node, http};
+use tinykv_harness::bench::Bench;
+use tinykv_harness::{Cluster, Node, http};
 
 use crate::binary;
 

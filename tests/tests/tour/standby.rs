@@ -1,7 +1,7 @@
 //! Restores a past second from an archive, and switches over to a standby.
 
-use tinykv_cluster::fixtures::await_cut;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::fixtures::await_cut;
+use tinykv_harness::{Cluster, scenario};
 
 use crate::{binary, within_limit};
 

@@ -3,8 +3,8 @@
 
 use std::process::Command;
 
-use tinykv_cluster::fixtures::{PYTHON, assert_success, split_cluster};
-use tinykv_cluster::skip;
+use tinykv_harness::fixtures::{PYTHON, assert_success, split_cluster};
+use tinykv_harness::skip;
 
 #[test]
 fn python_client_calls_work_across_regions() {

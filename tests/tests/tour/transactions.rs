@@ -19,9 +19,9 @@ mod example;
 use std::time::Duration;
 
 use tinykv_client::{Options, RawClient, TransactionClient, TransactionError, TransactionOptions};
-use tinykv_cluster::fixtures::BORDERS;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::fixtures::BORDERS;
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, scenario};
 
 use crate::TIME_LIMIT;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::{Cluster, Node};
 
 const STORES: usize = 4;
 

@@ -13,9 +13,9 @@ use tinykv_client::watch::{Cache, CacheOptions, Change, ChangeKind, Watch, Watch
 use tinykv_client::{
     Bytes, Options, RawClient, Scan, TransactionClient, TransactionOptions, blocking,
 };
-use tinykv_cluster::operator::{merge, split};
-use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::operator::{merge, split};
+use tinykv_harness::resp::Connection;
+use tinykv_harness::{Cluster, scenario};
 use tokio::time::{Instant, interval};
 
 type Outcome = Result<(), Box<dyn Error>>;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use redis::aio::MultiplexedConnection;
 use tinykv_client::{Options, RawClient};
-use tinykv_cluster::{Cluster, bench};
 use tinykv_env::Prng;
+use tinykv_harness::{Cluster, bench};
 use tokio::task::JoinSet;
 
 use super::load::{self, Load, VALUE_BYTES};

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde::Deserialize;
-use tinykv_cluster::cost::{Threads, anonymous_bytes, proportional_bytes};
-use tinykv_cluster::free_ports;
+use tinykv_harness::cost::{Threads, anonymous_bytes, proportional_bytes};
+use tinykv_harness::free_ports;
 use tokio::time::sleep;
 
 use super::report::Report;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::{Options, RawClient};
-use tinykv_cluster::Cluster;
-use tinykv_cluster::bench::{self, Bench, Progress};
+use tinykv_harness::Cluster;
+use tinykv_harness::bench::{self, Bench, Progress};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

@@ -1,7 +1,7 @@
 //! Measures the stores of a cluster during one load.
 
-use tinykv_cluster::cost::{Activity, Counters, SystemCalls, Threads};
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::cost::{Activity, Counters, SystemCalls, Threads};
+use tinykv_harness::{Cluster, Node};
 use tokio::time::Instant;
 
 use super::load::Load;

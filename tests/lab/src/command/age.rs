@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use tinykv_cluster::cost::Threads;
-use tinykv_cluster::{Cluster, Node, Tmpfs, Usage, health, http};
+use tinykv_harness::cost::Threads;
+use tinykv_harness::{Cluster, Node, Tmpfs, Usage, health, http};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::program::{self, require};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Parser;
 use tinykv_client::Bytes;
-use tinykv_cluster::bench::Bench;
-use tinykv_cluster::layout::NO_LOAD_SPLITS;
-use tinykv_cluster::operator::split_in_batches;
-use tinykv_cluster::{Cluster, Usage, http, scenario};
+use tinykv_harness::bench::Bench;
+use tinykv_harness::layout::NO_LOAD_SPLITS;
+use tinykv_harness::operator::split_in_batches;
+use tinykv_harness::{Cluster, Usage, http, scenario};
 use tokio::time::{Instant, sleep};
 
 use crate::program;

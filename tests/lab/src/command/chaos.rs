@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use tinykv_cluster::chaos::{self, Nemesis, Options, Report, Reports, RunOutcome};
-use tinykv_cluster::skip;
+use tinykv_harness::chaos::{self, Nemesis, Options, Report, Reports, RunOutcome};
+use tinykv_harness::skip;
 
 use crate::{ledger, program};
 

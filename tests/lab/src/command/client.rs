@@ -7,8 +7,8 @@ use clap::Parser;
 use futures::future::try_join_all;
 use tinykv_client::lock::{Lock, LockOptions};
 use tinykv_client::{ClientBuilder, RawClient, TransactionClient, WriteBatch};
-use tinykv_cluster::health::wait_until_healthy;
-use tinykv_cluster::{Cluster, Node, bench, scenario};
+use tinykv_harness::health::wait_until_healthy;
+use tinykv_harness::{Cluster, Node, bench, scenario};
 use tokio::time::{Instant, sleep};
 
 use crate::budget::{self, Outcome};

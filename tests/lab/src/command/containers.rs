@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use tinykv_cluster::scenario::{ContainerReport, container};
+use tinykv_harness::scenario::{ContainerReport, container};
 
 use crate::program;
 

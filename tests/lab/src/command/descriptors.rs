@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use tinykv_cluster::scenario::{Descriptors, descriptors};
+use tinykv_harness::scenario::{Descriptors, descriptors};
 
 use crate::program;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::Value;
-use tinykv_cluster::operator::{merge, split};
-use tinykv_cluster::{Cluster, Node, free_ports, minio, scenario};
+use tinykv_harness::operator::{merge, split};
+use tinykv_harness::{Cluster, Node, free_ports, minio, scenario};
 use tokio::time::{Instant, sleep};
 
 use crate::program;

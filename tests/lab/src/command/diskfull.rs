@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use tinykv_client::RawClient;
-use tinykv_cluster::load::client;
-use tinykv_cluster::scenario::start;
-use tinykv_cluster::{Cluster, ProcessConfig, Site, free_ports};
 use tinykv_env::Prng;
+use tinykv_harness::load::client;
+use tinykv_harness::scenario::start;
+use tinykv_harness::{Cluster, ProcessConfig, Site, free_ports};
 use tokio::time::Instant;
 
 use crate::program;
@@ -61,7 +61,7 @@ async fn run(args: &Args) -> Result<(), String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         match TempMount::new(*kind, dir.path(), args.size) {
             Ok(disk) => fill_and_empty(args, *kind, &binary, &disk).await?,
-            Err(reason) => tinykv_cluster::skip(&format!("{kind:?}"), &reason),
+            Err(reason) => tinykv_harness::skip(&format!("{kind:?}"), &reason),
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use tinykv_cluster::Cluster;
+use tinykv_harness::Cluster;
 
 use crate::budget::{self, KEYS, Outcome};
 use crate::floor::{self, Speed};

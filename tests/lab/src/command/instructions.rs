@@ -48,7 +48,7 @@ fn check_baseline(args: &Args) -> Result<(), String> {
         match least_count(&program, work) {
             Ok(instructions) => counted.insert(work.name.to_owned(), instructions),
             Err(CountError::NoValgrind) => {
-                tinykv_cluster::skip("instruction counts", "valgrind cannot be run");
+                tinykv_harness::skip("instruction counts", "valgrind cannot be run");
                 return Ok(());
             }
             Err(CountError::Failed(told)) => return Err(format!("{}: {told}", work.name)),

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use tinykv_cluster::network::{self, Network};
-use tinykv_cluster::packages::Packages;
-use tinykv_cluster::scenario;
+use tinykv_harness::network::{self, Network};
+use tinykv_harness::packages::Packages;
+use tinykv_harness::scenario;
 
 use crate::program;
 

@@ -8,10 +8,10 @@ use clap::Parser;
 use tinykv_client::{
     Bytes, Credentials, LeaderCalls, Options, RawClient, TransactionClient, TransactionOptions,
 };
-use tinykv_cluster::abandon::{self, PRIMARY, SECONDARY};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, scenario};
 use tinykv_command::locking::Decision;
+use tinykv_harness::abandon::{self, PRIMARY, SECONDARY};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, scenario};
 use tokio::time::Instant;
 
 use crate::program;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use tinykv_cluster::scenario::{CallKind, OverloadReport, overload};
+use tinykv_harness::scenario::{CallKind, OverloadReport, overload};
 
 use crate::program;
 

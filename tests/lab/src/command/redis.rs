@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use tinykv_cluster::scenario::{self, Application, JobQueue, Outage};
+use tinykv_harness::scenario::{self, Application, JobQueue, Outage};
 
 use crate::program;
 

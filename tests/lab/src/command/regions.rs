@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tinykv_cluster::scenario;
+use tinykv_harness::scenario;
 
 use crate::program;
 

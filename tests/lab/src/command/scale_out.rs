@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use tinykv_cluster::bench::{Bench, key};
-use tinykv_cluster::operator::region_of;
-use tinykv_cluster::{Cluster, ControlGroup, Node, Usage, health};
+use tinykv_harness::bench::{Bench, key};
+use tinykv_harness::operator::region_of;
+use tinykv_harness::{Cluster, ControlGroup, Node, Usage, health};
 use tokio::time::Instant;
 
 use crate::program;
@@ -69,7 +69,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
         }),
         Err(error) => {
             let why = format!("no control group with a limit of CPU time: {error}");
-            tinykv_cluster::skip("scale-out", &why);
+            tinykv_harness::skip("scale-out", &why);
             ExitCode::SUCCESS
         }
     }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use serde_json::Value;
 use tinykv_client::{Options, RawClient, TransactionClient, TransactionOptions};
-use tinykv_cluster::operator::split_in_batches;
-use tinykv_cluster::{Cluster, scenario};
+use tinykv_harness::operator::split_in_batches;
+use tinykv_harness::{Cluster, scenario};
 use tokio::time::Instant;
 
 use crate::program;

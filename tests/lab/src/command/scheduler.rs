@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use tinykv_cluster::Usage;
+use tinykv_harness::Usage;
 
 use crate::program;
 use crate::scheduler::{DOWN_AFTER, Model, ZONES};

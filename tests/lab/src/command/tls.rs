@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use tinykv_client::{Credentials, Options, RawClient, Tls};
-use tinykv_cluster::Cluster;
-use tinykv_cluster::exact::ExactLoad;
+use tinykv_harness::Cluster;
+use tinykv_harness::exact::ExactLoad;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};

@@ -182,7 +182,7 @@ fn is_installed(kind: SystemKind, settings: &Settings) -> bool {
     };
     let checked = processes::check(program, remedy);
     checked
-        .inspect_err(|problem| tinykv_cluster::skip(kind.title(), problem))
+        .inspect_err(|problem| tinykv_harness::skip(kind.title(), problem))
         .is_ok()
 }
 

@@ -10,7 +10,7 @@ pub(super) fn is_installed() -> bool {
     let output = Command::new("db_bench").arg("--version").output();
     let skip = |error: &std::io::Error| {
         let problem = format!("db_bench (of rocksdb-tools) cannot be run: {error}");
-        tinykv_cluster::skip("RocksDB", &problem);
+        tinykv_harness::skip("RocksDB", &problem);
     };
     output.inspect_err(skip).is_ok()
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::{Error, Options, RawClient};
-use tinykv_cluster::Cluster;
 use tinykv_engine::{Durability, Standalone, StandaloneOptions};
+use tinykv_harness::Cluster;
 use tinykv_node::transport::{decode_messages, encode_messages};
 use tinykv_raft::{
     Append, Config, Configuration, Entry, EntryId, GroupId, HeartbeatRound, Initial, LogIndex,

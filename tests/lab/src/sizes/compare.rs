@@ -7,7 +7,7 @@ mod workload;
 use std::path::Path;
 
 use clap::{Parser, ValueEnum};
-use tinykv_cluster::{ControlGroup, Site};
+use tinykv_harness::{ControlGroup, Site};
 
 use super::Outcome;
 use workload::{Phase, Speed, Workload};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tinykv_cluster::bench::{Bench, key};
-use tinykv_cluster::{Cluster, Node, Usage, health, operator, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::bench::{Bench, key};
+use tinykv_harness::{Cluster, Node, Usage, health, operator, scenario};
 use tokio::time::{Instant, sleep};
 
 use super::stores::{

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_cluster::cost::Threads;
-use tinykv_cluster::{Cluster, Node, bench, scenario};
 use tinykv_command::value::StoredValue;
 use tinykv_env::OsEnv;
+use tinykv_harness::cost::Threads;
+use tinykv_harness::{Cluster, Node, bench, scenario};
 use tinykv_lsm::{FlushCursor, Ingest, Lsm, LsmOptions, SstWriter, WriteBatch};
 
 use super::stores::{call_cost, metric, processes, start};
@@ -33,7 +33,7 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
         }
         // Filling a memtable flushes the states of all regions.
         let client =
-            tinykv_cluster::load::client(&cluster.placements(), Duration::from_secs(60)).await?;
+            tinykv_harness::load::client(&cluster.placements(), Duration::from_secs(60)).await?;
         while metric(&cluster, 0, "flushes_total").await? < 1.0 {
             client.put("a", vec![0; 1 << 20]).await?;
         }

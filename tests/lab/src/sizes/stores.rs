@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use tinykv_cluster::bench::{Bench, key};
-use tinykv_cluster::cost::{Counters, Threads};
-use tinykv_cluster::{Cluster, Node, load};
 use tinykv_env::Prng;
+use tinykv_harness::bench::{Bench, key};
+use tinykv_harness::cost::{Counters, Threads};
+use tinykv_harness::{Cluster, Node, load};
 use tokio::time::{Instant, sleep};
 
 use super::Outcome;

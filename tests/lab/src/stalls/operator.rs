@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::Placements;
-use tinykv_cluster::health::overview;
-use tinykv_cluster::operator::{move_peer, region_of, split, transfer_leader};
 use tinykv_env::Prng;
+use tinykv_harness::Placements;
+use tinykv_harness::health::overview;
+use tinykv_harness::operator::{move_peer, region_of, split, transfer_leader};
 use tokio::time::{Instant, sleep};
 
 use super::load::{KEYS, key};

@@ -10,8 +10,8 @@ use std::path::Path;
 
 use serde::Serialize;
 use tinykv_client::RawClient;
-use tinykv_cluster::layout::NO_LOAD_SPLITS;
-use tinykv_cluster::{Cluster, Node, load, records, scenario};
+use tinykv_harness::layout::NO_LOAD_SPLITS;
+use tinykv_harness::{Cluster, Node, load, records, scenario};
 use tokio::time::timeout;
 
 use super::Failure;

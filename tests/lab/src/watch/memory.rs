@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde::Serialize;
 use tinykv_client::watch::Watch;
 use tinykv_client::{Bytes, RawClient};
-use tinykv_cluster::operator::split_in_batches;
-use tinykv_cluster::{Cluster, Node};
+use tinykv_harness::operator::split_in_batches;
+use tinykv_harness::{Cluster, Node};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tinykv_client::watch::{ChangeKind, Watcher};
 use tinykv_client::{Bytes, RawClient};
-use tinykv_cluster::layout::NO_LOAD_SPLITS;
-use tinykv_cluster::{Cluster, load, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::layout::NO_LOAD_SPLITS;
+use tinykv_harness::{Cluster, load, scenario};
 use tokio::time::timeout;
 
 use super::Failure;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Node, Usage, records};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Node, Usage, records};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -105,7 +105,7 @@ pub(crate) async fn measure(binary: &Path, etcd_program: &Path) -> Result<Report
         measured.map_err(|error| format!("{}\nTinyKV: {error}", cluster.logs()))?
     };
     if let Err(problem) = processes::check(etcd_program, etcd::INSTALL_HINT) {
-        tinykv_cluster::skip("etcd", &problem);
+        tinykv_harness::skip("etcd", &problem);
         return Ok(Report { tinykv, etcd: None });
     }
     let dir = std::env::temp_dir();

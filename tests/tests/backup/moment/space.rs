@@ -1,8 +1,8 @@
 //! The files that a backup pins do not keep a full disk from taking writes again (D8).
 
 use tinykv_client::Bytes;
-use tinykv_cluster::{Cluster, Node, Tmpfs, skip};
 use tinykv_env::Prng;
+use tinykv_harness::{Cluster, Node, Tmpfs, skip};
 
 use super::super::{bucket, client, start, wait_until};
 use super::HeldBackup;

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use tinykv_cluster::health::overview;
-use tinykv_cluster::network::{self, Host};
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::{Cluster, Node, operator, pause_between_polls, scenario};
+use tinykv_harness::health::overview;
+use tinykv_harness::network::{self, Host};
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::{Cluster, Node, operator, pause_between_polls, scenario};
 
 use super::super::bucket::{self, URL};
 use super::super::{PATIENCE, cluster, start, wait_until};

@@ -16,9 +16,9 @@ use tinykv_client::{
     AnyError, ClientBuilder, Expect, Options, RawClient, ReadFrom, Scan, TransactionClient,
     WriteBatch,
 };
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, scenario};
 use tinykv_env::Prng;
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, scenario};
 use tokio::time::timeout;
 
 use super::PATIENCE;

@@ -5,7 +5,7 @@ use std::assert_matches;
 use std::process::{Command, Output};
 
 use tinykv_client::{Timestamp, TransactionError};
-use tinykv_cluster::{Cluster, abandon};
+use tinykv_harness::{Cluster, abandon};
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::pdpb::{GetMembersRequest, RequestHeader, UpdateGcSafePointRequest};
 

@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tinykv_client::{Bytes, TransactionError, TransactionState};
-use tinykv_cluster::abandon::{PRIMARY, SECONDARY, commit, leader, lock, lock_async};
+use tinykv_harness::abandon::{PRIMARY, SECONDARY, commit, leader, lock, lock_async};
 use tinykv_proto::kvrpcpb::ResolveLockRequest;
 
 use super::with_cluster;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tinykv_client::{Bytes, LeaderCalls, Options, RawClient, WriteBatch};
-use tinykv_cluster::abandon::decide_raw;
 use tinykv_command::locking::{Answer, Decision, Status};
+use tinykv_harness::abandon::decide_raw;
 
 use super::{PATIENCE, key, with_cluster};
 

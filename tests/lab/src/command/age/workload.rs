@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::watch::Watch;
 use tinykv_client::{ClientBuilder, RawClient, TransactionClient, WriteBatch};
-use tinykv_cluster::resp::{Connection, command};
-use tinykv_cluster::{Cluster, abandon};
 use tinykv_env::Prng;
+use tinykv_harness::resp::{Connection, command};
+use tinykv_harness::{Cluster, abandon};
 
 use super::Outcome;
 

@@ -9,10 +9,10 @@ use tinykv_client::{
     Bytes, Expiry, Options, RawClient, Scan, TransactionClient, TransactionError,
     TransactionOptions, WriteBatch,
 };
-use tinykv_cluster::Cluster;
-use tinykv_cluster::resp::{Answer, Connection};
-use tinykv_cluster::scenario::JobQueue;
 use tinykv_env::OsEnv;
+use tinykv_harness::Cluster;
+use tinykv_harness::resp::{Answer, Connection};
+use tinykv_harness::scenario::JobQueue;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

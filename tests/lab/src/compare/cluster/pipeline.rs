@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use tinykv_cluster::resp;
+use tinykv_harness::resp;
 use tokio::time::Instant;
 
 use super::super::embedded::Random;

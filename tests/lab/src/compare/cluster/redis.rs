@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use super::Settings;
 use super::system::{Caller, System};
 use crate::processes::{CommandLogger, Processes, retry_until_ready};
-use tinykv_cluster::{free_ports, resp};
+use tinykv_harness::{free_ports, resp};
 
 pub(super) const INSTALL_HINT: &str =
     "Redis comes with `apt install redis-server`; `--redis FILE` names another program.";

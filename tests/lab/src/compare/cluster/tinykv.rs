@@ -12,10 +12,10 @@ use super::Settings;
 use super::data::key_text;
 use super::redis::RespCaller;
 use super::system::{Caller, System};
-use tinykv_cluster::health::wait_until_replicated;
-use tinykv_cluster::layout::{Layout, NO_LOAD_SPLITS};
-use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, ProcessConfig, free_ports};
+use tinykv_harness::health::wait_until_replicated;
+use tinykv_harness::layout::{Layout, NO_LOAD_SPLITS};
+use tinykv_harness::operator::split;
+use tinykv_harness::{Cluster, Node, ProcessConfig, free_ports};
 
 const STORES: usize = 3;
 const START_TIME_MAX: Duration = Duration::from_secs(60);

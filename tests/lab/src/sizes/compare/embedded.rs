@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
-use tinykv_cluster::Site;
 use tinykv_engine::{Direction, Durability, Standalone, StandaloneOptions, WriteBatch};
+use tinykv_harness::Site;
 
 use super::workload::{Phase, READ_SECONDS, READERS, SCAN_KEYS, Session, Speed, Workload};
 use super::{System, row};

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use bytes::Bytes;
 use redis::Connection;
-use tinykv_cluster::{Cluster, Node, Site, free_ports};
+use tinykv_harness::{Cluster, Node, Site, free_ports};
 
 use super::row;
 use super::workload::{Phase, READERS, SCAN_KEYS, Session, Workload};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use tinykv_cluster::bench::key;
-use tinykv_cluster::tally::percentile;
 use tinykv_env::Prng;
+use tinykv_harness::bench::key;
+use tinykv_harness::tally::percentile;
 use tokio::time::Instant;
 
 use crate::sizes::Outcome;

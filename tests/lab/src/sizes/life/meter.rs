@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tinykv_cluster::Usage;
 use tinykv_env::OsEnv;
+use tinykv_harness::Usage;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::sizes::Outcome;

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tinykv_cluster::health::{overview, wait_until_healthy};
-use tinykv_cluster::{Cluster, ControlGroup, Node, Site, http};
 use tinykv_env::OsEnv;
+use tinykv_harness::health::{overview, wait_until_healthy};
+use tinykv_harness::{Cluster, ControlGroup, Node, Site, http};
 use tinykv_proto::placement::OverviewResponse;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
