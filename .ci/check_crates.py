@@ -14,8 +14,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-# etcd-client with TLS has 103.
-CRATES_MAX = 100
+# The parser of certificates accounts for about 20, and etcd-client with TLS has 103.
+CRATES_MAX = 120
 
 LINK = re.compile(r"\]\((?!https://|#)([^)]*)\)")
 
