@@ -54,7 +54,8 @@ fn a_full_disk_recovers_by_deleting_transactional_keys() {
         disks[0].leave_free(30 * MIB);
         !takes_writes(&cluster)
     });
-    disks[0].leave_free(90 * MIB);
+    // That is room for the tables that exist, but not for one of the full size.
+    disks[0].leave_free(70 * MIB);
 
     pairs.iter_mut().for_each(|(_, value)| value.clear());
     transact(&cluster, &pairs);

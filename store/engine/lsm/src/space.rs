@@ -185,6 +185,13 @@ impl Lsm {
         weights.max().unwrap_or(0)
     }
 
+    /// Returns whether the [spare space](Lsm::spare_bytes) suffices to rewrite any one table.
+    pub fn has_room_for_rewrite(&self) -> bool {
+        // The first bound needs no visit of the tables, but may be several times the largest of them.
+        let spare = self.spare_bytes();
+        spare >= self.step_bytes() / STEP_TABLES || spare >= self.largest_table_bytes()
+    }
+
     /// Returns the number of portions of writes that wait in memory because the disk has no room for a
     /// step. Unless it is 0, further deletes would take the space that is needed to remove the data of
     /// earlier ones. Background jobs return it to 0, as long as they have room for a flush.

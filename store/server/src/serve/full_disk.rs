@@ -91,7 +91,7 @@ impl Calls {
         // Locks free nothing before their commit, so they must leave room for the rewrite of one table.
         // The copies of a large command must leave as much as they take.
         if matches!(command, Percolator::Prewrite(_)) {
-            let is_cramped = is_disk_full && lsm.spare_bytes() < lsm.step_bytes() / 2
+            let is_cramped = is_disk_full && !lsm.has_room_for_rewrite()
                 || self
                     .needed_follower(target.region, |it| &it.cramped)
                     .is_some();
