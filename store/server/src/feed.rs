@@ -5,13 +5,13 @@
 //! journal's end, a read waits on its `tail`. Reads that make a claim about the present are `confirmed`.
 //!
 //! Reads renew a journal. `upkeep` trims it and ends it, and `locks` finishes the transactions of dead
-//! clients in it. `legacy` is the older service without history, which works at every cluster version.
+//! clients in it. `live` streams the writes from now on, without a journal, for clusters that keep none.
 
 mod buffer;
 mod confirmed;
 mod convert;
 mod follow;
-pub(crate) mod legacy;
+pub(crate) mod live;
 pub(crate) mod locks;
 mod metrics;
 mod tail;

@@ -13,7 +13,7 @@ use tinykv_replica::{ObservedEntry, RegionChange};
 use crate::context::clock::PlacementClock;
 use crate::context::cluster::ClusterState;
 use crate::feed::Tails;
-use crate::feed::legacy::Watchers;
+use crate::feed::live::Watchers;
 use crate::regions::changed::ChangedRegions;
 use crate::units::Recordings;
 

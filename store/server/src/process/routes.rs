@@ -24,7 +24,7 @@ use crate::backup::cloning;
 use crate::backup::grpc::Backups;
 use crate::backup::reading::Exports;
 use crate::context::StoreContext;
-use crate::feed::legacy::Feed;
+use crate::feed::live::Feed;
 use crate::regions::reporting::rebuild::RebuildService;
 use crate::serve::activity::{Activity, ActivityOptions, Samples};
 use crate::serve::call::Service;
