@@ -267,6 +267,11 @@ impl StepList {
         self
     }
 
+    /// Lets the expected values match whatever their expiries.
+    pub fn ignore_expiries(&mut self) {
+        self.expected.iter_mut().for_each(Expected::ignore_expiry);
+    }
+
     /// Returns whether the step list is read-only.
     pub fn only_reads(&self) -> bool {
         let mut steps = self.steps.iter();

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use tinykv_command::Shorthand;
-use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, StepList, When};
+use tinykv_command::steps::{Change, NextExpiry, StepList};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Command, Condition, NewExpiry, Operation, Swap, Write};
 
@@ -196,37 +196,6 @@ pub fn steps(space: Space, list: StepList) -> Result<Operation, RequestError> {
     check_size(Operation::Steps(list))
 }
 
-/// Converts a step list into an equivalent compare-and-swap, for stores that do not support
-/// steps. This works only for a single step that removes a value, or changes its expiry, if
-/// it has the expected payload.
-pub fn to_compare_and_swap(operation: &Operation) -> Option<Operation> {
-    let Operation::Steps(StepList { expected, steps }) = operation else {
-        return None;
-    };
-    let ([], [step]) = (&expected[..], &steps[..]) else {
-        return None;
-    };
-    let (When::IfIs(payload), false) = (&step.when, step.returns_payload) else {
-        return None;
-    };
-    let swap = match &step.change {
-        Change::Remove => Swap::Delete,
-        Change::Expire {
-            expiry: NextExpiry::After(ttl_ms @ 1..),
-            only,
-        } if *only == ExpiryCondition::default() => Swap::Put {
-            stored: StoredValue::encode_plain(payload),
-            ttl_ms: *ttl_ms,
-        },
-        _ => return None,
-    };
-    Some(Operation::CompareAndSwap {
-        key: step.key.clone(),
-        expected: Some(payload.clone()),
-        swap,
-    })
-}
-
 fn plan_write(space: Space, pair: Pair<'_>) -> Result<Write, RequestError> {
     space.check_key(pair.key)?;
     limits::check_value(pair.value)?;
@@ -252,7 +221,6 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use tinykv_command::steps::Step;
 
     const PLAIN: Space = Space::Plain;
 
@@ -287,33 +255,6 @@ mod tests {
             swap: Swap::Delete,
         };
         assert_eq!(removed, expected);
-    }
-
-    #[test]
-    fn a_lock_release_converts_to_compare_and_swap_for_older_stores() {
-        let step = |change| Step {
-            key: Bytes::from_static(b"k"),
-            when: When::IfIs(Bytes::from_static(b"me")),
-            change,
-            returns_payload: false,
-        };
-        let swap = |step| {
-            let operation = steps(PLAIN, StepList::one(step)).expect("fine");
-            to_compare_and_swap(&operation)
-        };
-        let removed = compare_and_swap(PLAIN, b"k", Some(b"me"), None).expect("fine");
-        assert_eq!(swap(step(Change::Remove)), Some(removed));
-        let expire = Change::Expire {
-            expiry: NextExpiry::After(7),
-            only: ExpiryCondition::default(),
-        };
-        let extended = compare_and_swap(PLAIN, b"k", Some(b"me"), Some((b"me", 7)));
-        assert_eq!(swap(step(expire)), extended.ok());
-        let always = Step {
-            when: When::Always,
-            ..step(Change::Remove)
-        };
-        assert_eq!(swap(always), None);
     }
 
     #[test]

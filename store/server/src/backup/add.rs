@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::value::PlacementTime;
-use tinykv_command::{Condition, NewExpiry};
-use tinykv_keys::cluster_version::STEPS_FROM;
 use tinykv_machine::limits::RequestError;
-use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::View;
 use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::command::Action;
@@ -29,14 +26,12 @@ impl BackupService {
     ) -> Result<Tally, ServeError> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
-        let has_steps = self.shared.cluster.require(STEPS_FROM).is_ok();
         match family {
             _ if absent.is_empty() => {}
             // If a key has received a value since it was read, the commit fails and the caller
             // retries.
             Family::Transactional => self.commit_pairs(to, &absent, Action::Insert).await?,
-            _ if has_steps => self.put_if_absent(to, absent).await?,
-            _ => self.put_each_if_absent(to, absent).await?,
+            _ => self.put_if_absent(to, absent).await?,
         }
         self.compare_pairs(to, family, pairs).await
     }
@@ -90,30 +85,5 @@ impl BackupService {
                 Err(RequestError::AnswerTooLong.into())
             }
         }
-    }
-
-    /// Like `put_if_absent`, for a cluster version without transactions.
-    async fn put_each_if_absent(
-        &self,
-        to: &Destination,
-        pairs: Vec<Pair>,
-    ) -> Result<(), ServeError> {
-        let (now, mut writes) = (self.time(), Vec::new());
-        for pair in &pairs {
-            let ttl_ms = match pair.expires_at_ms {
-                0 => 0,
-                at => at.saturating_sub(now.0).max(1),
-            };
-            let expiry = NewExpiry::After { ttl_ms };
-            let put = plan::put_if(
-                to.space,
-                &pair.key,
-                &pair.value,
-                Condition::IfAbsent,
-                expiry,
-            )?;
-            writes.push(self.raw.execute_write(to, put));
-        }
-        futures::future::try_join_all(writes).await.map(drop)
     }
 }

@@ -3,12 +3,11 @@
 //! The chunks of a key are processed in order, possibly by several calls and leaders. The [`Cursor`]
 //! carries the state between them. Processing may start again from any earlier cursor.
 //!
-//! A long collection is written through a draft. Below cluster version 7, its chunks go directly into the key.
+//! A long collection is written through a draft.
 
 use bytes::Bytes;
 use tinykv_backup::{Error, file};
 use tinykv_command::value::PlacementTime;
-use tinykv_keys::cluster_version::DRAFTS_FROM;
 use tinykv_proto::backup::{Cursor, Family, Likeness, Pair, RestoreFileRequest, Tally};
 use tinykv_types::call::{Attempts, NextStep};
 use tinykv_types::portable::draft::DraftId;
@@ -55,8 +54,7 @@ impl BackupService {
             piece.state.set_likeness(Likeness::Different);
         }
         let first = &pieces[0];
-        let begins_draft =
-            self.has_drafts() && first.chunk.offset == 0 && !first.chunk.is_small_collection();
+        let begins_draft = first.chunk.offset == 0 && !first.chunk.is_small_collection();
         if request.writes
             && first.is_wanted(self.time())
             && (begins_draft || draft_of(cursor).is_some())
@@ -78,10 +76,6 @@ impl BackupService {
         };
         pieces.iter().for_each(|it| it.add_to(&mut tally, now));
         Ok((pieces.len(), tally, pieces[pieces.len() - 1].next_cursor()))
-    }
-
-    fn has_drafts(&self) -> bool {
-        self.shared.cluster.require(DRAFTS_FROM).is_ok()
     }
 
     /// Takes one step of the draft of the first pair, which `piece` holds.
@@ -118,8 +112,6 @@ impl BackupService {
                 }
             }
             Answer::Different => piece.state.set_likeness(Likeness::Different),
-            // The previous leader learned of the cluster version before this one.
-            Answer::Unsupported => return Err(RegionError::StaleCommand.into()),
             _ => {}
         }
         let now = self.time();
@@ -142,10 +134,8 @@ impl BackupService {
         let answers = self.run_requests(to, &open, Request::Compare).await?;
         for (piece, answer) in open.into_iter().zip(answers) {
             let likeness = match piece.on_compared(&answer) {
-                // Only a restore without drafts leaves the first chunks of a key.
-                Likeness::Missing if piece.chunk.offset > 0 && self.has_drafts() => {
-                    Likeness::Different
-                }
+                // A draft publishes a collection whole, so a key with only its first chunks is another one.
+                Likeness::Missing if piece.chunk.offset > 0 => Likeness::Different,
                 likeness => likeness,
             };
             piece.state.set_likeness(likeness);
@@ -310,7 +300,7 @@ fn decode_chunk(pair: &Pair, offset: u64) -> Result<Chunk, ServeError> {
         .ok_or_else(|| chunk_error(pair, "a part of it is missing or damaged in the backup"))
 }
 
-/// Returns the draft of the cursor's key. It has no field of its own, which an older coordinator would drop.
+/// Returns the draft of the cursor's key. It shares the field `unmatched`, which a missing key does not need.
 fn draft_of(cursor: &Cursor) -> Option<DraftId> {
     (cursor.likeness() == Likeness::Missing && cursor.unmatched > 0)
         .then_some(DraftId(cursor.unmatched))

@@ -42,9 +42,6 @@ impl BackupService {
         } else {
             Operation::Ingest
         };
-        if !self.shared.cluster.allows(&operation(Vec::new())) {
-            return Ok(false);
-        }
         let reply = match family {
             Family::Collections => unreachable!("collections are restored by units"),
             Family::Raw | Family::KeyspaceRaw => {

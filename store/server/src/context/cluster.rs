@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use tinykv_command::{Command, Operation};
-use tinykv_keys::cluster_version::PAGED_STRINGS_FROM;
+use tinykv_command::Command;
 use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::{IdentityRecord, MetadataFiles};
 use tinykv_process::version::CLUSTER_VERSION_MIN;
@@ -119,18 +118,10 @@ impl ClusterState {
         }
     }
 
-    /// Returns whether all stores of the cluster can decode `operation`.
-    pub(crate) fn allows(&self, operation: &Operation) -> bool {
-        self.require(operation.version_min()).is_ok()
-    }
-
     /// Returns the form in which this store's units write large strings.
     pub(crate) fn string_form(&self) -> StringForm {
-        match (
-            self.cluster_version(),
-            Arc::strong_count(&self.whole_strings),
-        ) {
-            (PAGED_STRINGS_FROM.., 1) => StringForm::Paged,
+        match Arc::strong_count(&self.whole_strings) {
+            1 => StringForm::Paged,
             _ => StringForm::Whole,
         }
     }

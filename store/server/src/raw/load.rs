@@ -38,8 +38,7 @@ impl RawService {
                 .map(|it| it.key.len() + it.stored.len())
                 .sum::<usize>()
                 >= TABLE_BYTES_MIN
-            && writes.iter().all(|it| it.ttl_ms == 0)
-            && self.shared.cluster.allows(&Operation::Ingest(Vec::new()));
+            && writes.iter().all(|it| it.ttl_ms == 0);
         let entry = is_suitable.then(|| self.check_local_leader(&to.target).ok())??;
         let (state, platform) = (published_state(&entry), &self.shared.platform);
         if state.has_journal() || state.may_have_locks() {

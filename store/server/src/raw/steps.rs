@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::Reply;
-use tinykv_command::steps::{Expected, StepList, StepOutcome, StepsOutcome};
+use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_keys::cluster_version::ANY_EXPIRY_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::Values;
@@ -33,7 +32,7 @@ impl Call for pb::RawTransactRequest {
         let to = Destination::new(Some(&context), "", deadline)?;
         let mut list = request::decode_steps(&self.command)?;
         if self.ignores_expiries {
-            calls.maybe_ignore_expiries(&mut list);
+            list.ignore_expiries();
         }
         let outcome = calls.transact(&to, list).await?;
         Ok(pb::RawTransactResponse {
@@ -44,14 +43,6 @@ impl Call for pb::RawTransactRequest {
 }
 
 impl RawService {
-    /// Lets the expected values match whatever their expiries, if all replicas can evaluate that. Otherwise
-    /// the client reads the expiries after a mismatch, and tries again.
-    pub(super) fn maybe_ignore_expiries(&self, list: &mut StepList) {
-        if self.shared.cluster.require(ANY_EXPIRY_FROM).is_ok() {
-            list.expected.iter_mut().for_each(Expected::ignore_expiry);
-        }
-    }
-
     pub(crate) async fn transact(
         &self,
         to: &Destination,
@@ -71,16 +62,9 @@ impl RawService {
             }
             return Ok(read_outcome(found, step.returns_payload));
         }
-        let mut operation = plan::steps(to.space, list)?;
-        if !self.shared.cluster.allows(&operation) {
-            operation = plan::to_compare_and_swap(&operation).unwrap_or(operation);
-        }
+        let operation = plan::steps(to.space, list)?;
         match self.execute_write(to, operation).await? {
             Reply::Steps(outcome) => Ok(outcome),
-            Reply::Swapped {
-                succeeded,
-                previous,
-            } => Ok(swap_outcome(succeeded, previous.is_some())),
             _ => unreachable!("a transaction is answered by its outcome"),
         }
     }
@@ -103,23 +87,6 @@ fn read_outcome(
         done: true,
         previous,
         number: i64::try_from(left).unwrap_or(i64::MAX),
-        text: Bytes::new(),
-    })])
-}
-
-/// Builds the outcome of a step list that was executed as a compare-and-swap, without the
-/// payload.
-fn swap_outcome(done: bool, existed: bool) -> StepsOutcome {
-    let previous = StoredValue {
-        collection: None,
-        paged: None,
-        expires_at: None,
-        payload: Bytes::new(),
-    };
-    StepsOutcome::Done(vec![Ok(StepOutcome {
-        done,
-        previous: existed.then_some(previous),
-        number: 0,
         text: Bytes::new(),
     })])
 }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tinykv_command::locking::{Answer, Claim, Locking, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
-use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_keys::engine;
 use tinykv_lsm::Cached;
 use tinykv_machine::limits::RequestError;
@@ -50,15 +49,9 @@ impl Call for pb::RawWriteRequest {
         }
         let mut list = request::decode_steps(&self.command)?;
         if self.ignores_expiries {
-            calls.maybe_ignore_expiries(&mut list);
+            list.ignore_expiries();
         }
-        match calls.transact_across_regions(&to, list).await {
-            Err(ServeError::Refused(RequestError::ClusterVersion {
-                needed: PERCOLATOR_FROM,
-                ..
-            })) => {}
-            outcome => response.outcome = outcome?.encode(),
-        }
+        response.outcome = calls.transact_across_regions(&to, list).await?.encode();
         Ok(response)
     }
 }
@@ -72,7 +65,7 @@ impl Call for pb::RawLockingRequest {
         deadline: Duration,
     ) -> Result<pb::RawLockingResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        calls.check_locks_allowed(&to)?;
+        check_locks_allowed(to.space)?;
         let decoded = Command::decode_request(&self.command).map_err(RequestError::Malformed)?;
         let command = match plan::check_size(decoded.operation)? {
             Operation::Locking(command) if !matches!(command, Locking::Clear(_)) => command,
@@ -114,7 +107,7 @@ impl RawService {
         if transaction.keys().all(is_here) {
             return self.transact(to, transaction).await;
         }
-        self.check_locks_allowed(to)?;
+        check_locks_allowed(to.space)?;
         let now = self.time_for(&plan::steps(to.space, transaction.clone())?)?;
         self.wait_for_memory().await;
         let memory = self.call_memory(0, to.deadline).await?;
@@ -131,15 +124,6 @@ impl RawService {
         let task = coordinator::run(participants, coordinated, transaction, now, memory, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
-    }
-
-    fn check_locks_allowed(&self, to: &Destination) -> Result<(), ServeError> {
-        match to.space {
-            Space::Keyspace => {
-                Err(RequestError::Unsupported("locks on raw keys of a keyspace").into())
-            }
-            Space::Plain => Ok(self.shared.cluster.require(PERCOLATOR_FROM)?),
-        }
     }
 
     /// Executes a command if this store leads the region of its first key.
@@ -222,6 +206,13 @@ impl RawService {
         };
         self.shared.blocked.waits.on_released(&released);
         Ok(answer)
+    }
+}
+
+fn check_locks_allowed(space: Space) -> Result<(), RequestError> {
+    match space {
+        Space::Keyspace => Err(RequestError::Unsupported("locks on raw keys of a keyspace")),
+        Space::Plain => Ok(()),
     }
 }
 

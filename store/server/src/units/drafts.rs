@@ -11,12 +11,10 @@ use tinykv_command::effects::{PageId, Verdict};
 use tinykv_command::limits::ANSWER_BYTES_MAX;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
-use tinykv_keys::cluster_version::DRAFTS_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::read::{View, ViewError};
 use tinykv_machine::space::Space;
 use tinykv_types::call::{Call, Response};
-use tinykv_types::portable::Answer;
 use tinykv_types::portable::draft::Step;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::unit::UnitResult;
@@ -52,9 +50,6 @@ impl UnitService {
         to: &Destination,
         call: &Arc<Call>,
     ) -> Result<Bytes, ServeError> {
-        if self.shared.cluster.require(DRAFTS_FROM).is_err() {
-            return Ok(Response::Ran(vec![Answer::Unsupported.into_result()]).encode());
-        }
         if call.units[0].declared_keys().any(|key| key != call.home) {
             return Err(RequestError::MalformedUnits.into());
         }

@@ -267,11 +267,7 @@ impl UnitService {
         let platform = &self.shared.platform;
         let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
         let (held, snapshot) = (transaction.held(), platform.lsm().snapshot());
-        let locks_max = if transaction.may_be_large() {
-            state.options.large_transaction_keys
-        } else {
-            usize::MAX
-        };
+        let locks_max = state.options.large_transaction_keys;
         let allowance = transaction.allowance();
         let form = self.shared.cluster.string_form();
         let evaluated = platform.on_pool(move || {

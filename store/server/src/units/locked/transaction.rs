@@ -13,7 +13,6 @@ use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Record, Status,
 };
 use tinykv_command::value::PlacementTime;
-use tinykv_keys::cluster_version::LARGE_TRANSACTIONS_FROM;
 use tinykv_machine::probe;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{Fetch, Request, Response};
@@ -141,11 +140,6 @@ impl Transaction {
 
     pub(super) fn participants(&self) -> &Participants {
         &self.participants
-    }
-
-    /// Returns whether all stores know the requests and the record of a large transaction.
-    pub(super) fn may_be_large(&self) -> bool {
-        self.raw.shared.cluster.cluster_version() >= LARGE_TRANSACTIONS_FROM
     }
 
     pub(super) fn held(&self) -> Arc<LockedKeys> {
@@ -379,9 +373,7 @@ impl Transaction {
             keys.len() >= options.large_transaction_keys || self.key_bytes > KEY_BYTES_MAX;
         match keys.clone().next().zip(keys.clone().next_back()) {
             _ if planted(Mutant::LateKeyUnrecorded) => self.groups[..self.early_groups].concat(),
-            Some((first, last)) if is_large && self.may_be_large() => {
-                Record::span_keys(first.clone(), last.clone())
-            }
+            Some((first, last)) if is_large => Record::span_keys(first.clone(), last.clone()),
             _ => keys.cloned().collect(),
         }
     }
@@ -469,9 +461,7 @@ impl Transaction {
     }
 
     fn check_size(&self) -> Result<(), Abort> {
-        if self.key_bytes > KEY_BYTES_MAX && !self.may_be_large() {
-            Err(Abort::TooLarge)
-        } else if self.allowance().grow_to(0) {
+        if self.allowance().grow_to(0) {
             Ok(())
         } else {
             Err(Abort::NoMemory(self.memory.refused_bytes()))
