@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod convert;
 pub mod feeds;
 pub mod intervals;
+pub(crate) mod log_entry;
 pub mod long_reads;
 pub mod pause;
 pub mod placement;

@@ -33,7 +33,6 @@ use tinykv_command::archive::CLOSED_REASON;
 use tinykv_command::journal::{Family, JournalCommand, Span};
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::KeyView;
-use tinykv_keys::cluster_version::FEEDS_FROM;
 use tinykv_machine::journal::retention::{Limits, Retention};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::security::{Denial, Session};
@@ -44,7 +43,6 @@ use tinykv_raft::GroupId;
 use tonic::{Request, Response, Status};
 
 use crate::context::background::published_state;
-use crate::context::cluster::VersionError;
 use crate::context::feeds::FeedState;
 use crate::context::platform::PlatformFuture;
 use crate::mvcc::MvccService;
@@ -183,12 +181,6 @@ impl FeedService {
         family: Family,
         read: Read,
     ) -> Result<ReadFeedResponse, ServeError> {
-        match self.shared.cluster.require(FEEDS_FROM) {
-            Err(VersionError::TooLow(refused)) => {
-                return Ok(end_response(Reason::NotUpgraded, refused.to_string()));
-            }
-            allowed => allowed?,
-        }
         let limits = self
             .state
             .cluster

@@ -46,7 +46,7 @@ use tonic::Status;
 
 use crate::context::StoreContext;
 use crate::context::clock::PlacementClock;
-use crate::context::cluster::{ClusterState, VersionError};
+use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::pause::Pauses;
 use crate::context::platform::Platform;
@@ -118,18 +118,6 @@ impl From<Overload> for ServeError {
 impl From<RequestError> for ServeError {
     fn from(refused: RequestError) -> ServeError {
         ServeError::Refused(refused)
-    }
-}
-
-impl From<VersionError> for ServeError {
-    fn from(error: VersionError) -> ServeError {
-        match error {
-            VersionError::Unknown => ServeError::Region(RegionError::Busy {
-                reason: "the store does not know the cluster version yet",
-                wait: Duration::from_millis(50),
-            }),
-            VersionError::TooLow(refused) => ServeError::Refused(refused),
-        }
     }
 }
 

@@ -29,7 +29,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::{PROGRESS_FROM, UNITS_FROM};
 use tinykv_lua::Scripts;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::space::Space;
@@ -154,8 +153,7 @@ impl call::Call for RawUnitsRequest {
                         return Err(Overload::NoTurn.into());
                     }
                     Err(ServeError::Region(error))
-                        if units.shared.cluster.cluster_version() >= PROGRESS_FROM
-                            && let Some(response) = response_for_refusal(&error) =>
+                        if let Some(response) = response_for_refusal(&error) =>
                     {
                         response.encode()
                     }
@@ -324,7 +322,6 @@ impl UnitService {
     }
 
     fn check(&self, to: &Destination, call: &Call) -> Result<(), ServeError> {
-        self.shared.cluster.require(UNITS_FROM)?;
         to.space.check_key(&call.home)?;
         if call.units.is_empty() {
             return Err(RequestError::MalformedUnits.into());

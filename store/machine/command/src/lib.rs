@@ -26,10 +26,6 @@ pub mod locking;
 mod shorthand;
 
 use bytes::{Bytes, BytesMut};
-use tinykv_keys::cluster_version::{
-    ARCHIVES_FROM, DRAFTS_FROM, FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM,
-    STEPS_FROM, UNITS_FROM,
-};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
@@ -135,62 +131,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns the lowest cluster version at which the operation may be proposed. A store that cannot
-    /// decode a committed entry has to stop.
-    pub fn version_min(&self) -> u32 {
-        match self {
-            Operation::AdvanceTime
-            | Operation::Put(_)
-            | Operation::Delete { .. }
-            | Operation::BatchPut(_)
-            | Operation::BatchDelete { .. }
-            | Operation::DeleteRange { .. }
-            | Operation::CompareAndSwap { .. }
-            | Operation::Shorthand(_) => 1,
-            Operation::Steps(list) => {
-                let versions = list.steps.iter().map(|step| step.change.version_min());
-                let expected = list.expected.iter().map(steps::Expected::version_min);
-                versions.chain(expected).fold(STEPS_FROM, u32::max)
-            }
-            Operation::Percolator(command) => match command {
-                Percolator::Prewrite(..)
-                | Percolator::Commit { .. }
-                | Percolator::RollBack { .. }
-                | Percolator::LockKeys(..)
-                | Percolator::UnlockKeys { .. }
-                | Percolator::Heartbeat { .. }
-                | Percolator::CheckStatus(..)
-                | Percolator::CheckSecondaries { .. }
-                | Percolator::Resolve { .. } => PERCOLATOR_FROM,
-            },
-            Operation::Locking(
-                Locking::Begin { .. }
-                | Locking::Lock { .. }
-                | Locking::Prepare(..)
-                | Locking::Decide(..)
-                | Locking::Finish { .. }
-                | Locking::Clear(..),
-            )
-            | Operation::RaiseSafePoint(_)
-            | Operation::Destroy { .. }
-            | Operation::DropBodies(_) => PERCOLATOR_FROM,
-            Operation::Ingest(_) => INGEST_FROM,
-            Operation::IngestNew(_) => INGEST_NEW_FROM,
-            Operation::Journal(_) => FEEDS_FROM,
-            Operation::Locking(
-                Locking::Open { .. }
-                | Locking::TryLock { .. }
-                | Locking::Stage { .. }
-                | Locking::PrepareAt(..)
-                | Locking::Commit { .. },
-            )
-            | Operation::Effects(_)
-            | Operation::DropPages(_) => UNITS_FROM,
-            Operation::Draft(_) => DRAFTS_FROM,
-            Operation::Archive(_) => ARCHIVES_FROM,
-        }
-    }
-
     /// Encodes the operation as a command without a time, for sending to another store.
     pub fn encode(self) -> Bytes {
         let command = Command {

@@ -243,7 +243,7 @@ pub struct Record {
 
 impl Record {
     /// Returns the list that stands for all keys from `first` to `last`. It begins with the empty key, which
-    /// no other list has. It needs cluster version 7.
+    /// no other list has.
     pub fn span_keys(first: Bytes, last: Bytes) -> Vec<Bytes> {
         vec![Bytes::new(), first, last]
     }

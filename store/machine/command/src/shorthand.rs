@@ -1,7 +1,6 @@
-//! The five updates of cluster version 1, which are applied as steps.
+//! Five updates that have RPCs and short encodings of their own, and are applied as steps.
 //!
-//! They keep their encodings, because logs contain them and clusters below version 3 cannot decode a
-//! [`StepList`]. The set is closed: a new command is a [`Change`].
+//! The set is closed: a new command is a [`Change`].
 
 use std::collections::BTreeSet;
 use std::slice;

@@ -8,7 +8,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::{ANY_EXPIRY_FROM, STEPS_FROM};
 
 use crate::Operation;
 use crate::locking::Claim;
@@ -203,14 +202,6 @@ impl Expected {
             (value, found) => value.as_ref() == found,
         }
     }
-
-    /// Returns the lowest cluster version in which all stores evaluate the expectation alike.
-    pub(crate) fn version_min(&self) -> u32 {
-        match &self.value {
-            Some(value) if value.expires_at == ANY_EXPIRY => ANY_EXPIRY_FROM,
-            _ => STEPS_FROM,
-        }
-    }
 }
 
 impl StepList {
@@ -280,21 +271,6 @@ impl StepList {
 }
 
 impl Change {
-    /// Returns the lowest cluster version in which all stores can decode the change.
-    pub fn version_min(&self) -> u32 {
-        match self {
-            Change::Read
-            | Change::Put { .. }
-            | Change::Remove
-            | Change::Expire { .. }
-            | Change::Add { .. }
-            | Change::AddDecimal { .. }
-            | Change::Append { .. }
-            | Change::Overwrite { .. }
-            | Change::Copy { .. } => STEPS_FROM,
-        }
-    }
-
     /// Returns whether the change may give a key a new expiry, which depends on the region's time.
     pub fn sets_expiry(&self) -> bool {
         match self {

@@ -430,31 +430,22 @@ fn decode_errors_identify_newer_formats_and_corruption() {
     );
 }
 
-/// The last kind of operation that each cluster version added, by its number in the encoding.
-const LAST_KINDS: [(u32, u8); 7] = [
-    (1, 11),
-    (3, 12),
-    (4, 25),
-    (5, 26),
-    (6, 30),
-    (7, 31),
-    (8, 32),
-];
+/// The last kind of operation that the previous release decodes, by its number in the encoding.
+const LAST_KIND: u8 = 32;
 
-/// The last kind of locking command that each cluster version added.
-const LAST_LOCKING_KINDS: [(u32, u8); 2] = [(4, 5), (6, 10)];
+/// The last kind of locking command that the previous release decodes.
+const LAST_LOCKING_KIND: u8 = 10;
 
 proptest! {
+    /// A further kind needs a cluster version, which its proposer must require.
     #[test]
-    fn an_operation_needs_the_version_that_added_its_encoding(operation in operation()) {
-        let needed = operation.version_min();
+    fn the_previous_release_knows_every_kind_of_operation(operation in operation()) {
         // The format and the time precede the kind.
-        let (at, kinds) = match operation {
-            Operation::Locking(_) => (10, &LAST_LOCKING_KINDS[..]),
-            _ => (9, &LAST_KINDS[..]),
+        let (at, last) = match operation {
+            Operation::Locking(_) => (10, LAST_LOCKING_KIND),
+            _ => (9, LAST_KIND),
         };
         let kind = operation.encode()[at];
-        let added = kinds.iter().find(|(_, last)| kind <= *last);
-        prop_assert_eq!(added.map(|(version, _)| *version), Some(needed));
+        prop_assert!(kind <= last, "kind {} is new", kind);
     }
 }

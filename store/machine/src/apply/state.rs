@@ -21,7 +21,7 @@ use tinykv_transaction::Timestamp;
 /// ```
 ///
 /// The shortest form that holds all non-zero fields is written. A region thus writes nothing until
-/// it needs to, and older builds can read a state without a safe point.
+/// it needs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MachineState {
     /// The latest placement time on which a decision depended.

@@ -101,7 +101,7 @@ impl BackupService {
         let family = described.family();
 
         to.space = match family {
-            Family::Transactional => self.mvcc.check_cluster_version().map(|()| Space::Plain)?,
+            Family::Transactional => Space::Plain,
             _ if self.time() == PlacementTime(0) => return Err(time_unknown()),
             Family::Raw | Family::Collections => Space::Plain,
             Family::KeyspaceRaw => Space::Keyspace,

@@ -17,9 +17,9 @@ use tinykv_node::regions::directory::RegionEntry;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Answer, Outcome, Refusal, Region};
 
-use super::StoreContext;
 use super::platform::Platform;
 use super::task_failures::{Step, Task};
+use super::{StoreContext, log_entry};
 
 /// Time limit for one command.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -98,9 +98,7 @@ pub(crate) async fn propose(
         now: PlacementTime(0),
         operation,
     };
-    let Ok(envelope) = context.cluster.encode_entry(region.epoch, &command) else {
-        return false;
-    };
+    let envelope = log_entry::encode(region.epoch, &command);
     let platform = &context.platform;
     if !planted(Mutant::UpkeepIgnoresPause) {
         context

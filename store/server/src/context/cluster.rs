@@ -4,12 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
-use tinykv_command::Command;
 use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::{IdentityRecord, MetadataFiles};
-use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_proto::metapb;
-use tinykv_replica::{Command as Envelope, RegionEpoch, StoreId};
+use tinykv_replica::StoreId;
 use tinykv_transaction::Timestamp;
 use tinykv_types::workspace::StringForm;
 use tokio::sync::watch;
@@ -33,7 +31,6 @@ pub struct ClusterState {
     backup_cpu_percent: AtomicU32,
     placement_responds: AtomicBool,
     cluster_version: AtomicU32,
-    knows_version: AtomicBool,
     /// Transactional keys can no longer be read before `safe_point`. No transaction that began
     /// before `cleared` remains.
     safe_point: AtomicU64,
@@ -59,15 +56,6 @@ pub(crate) struct FullStores {
     pub(crate) cramped: Vec<StoreId>,
 }
 
-/// The reason that a store may not use a feature of a later cluster version.
-#[derive(Debug)]
-pub(crate) enum VersionError {
-    /// The store has just started, and has not yet persisted the version that placement reports.
-    Unknown,
-    /// The version in force is too low. The value is the refusal for the client.
-    TooLow(RequestError),
-}
-
 impl ClusterState {
     /// Creates the initial state. Only the cluster version is known, as saved in the data directory
     /// by an earlier start.
@@ -81,7 +69,6 @@ impl ClusterState {
             backup_cpu_percent: AtomicU32::default(),
             placement_responds: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
-            knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
             safe_point: AtomicU64::default(),
             cleared: AtomicU64::default(),
             resolved_locally: AtomicU64::default(),
@@ -99,23 +86,14 @@ impl ClusterState {
         self.cluster_version.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the cluster version came from placement, rather than being the initial one.
-    pub(crate) fn knows_version(&self) -> bool {
-        self.knows_version.load(Ordering::Acquire)
-    }
-
-    /// Fails unless the cluster version in force is known to be at least `needed`.
-    pub(crate) fn require(&self, needed: u32) -> Result<(), VersionError> {
-        // The flag is set after the version, so it must be read first.
-        let is_known = self.knows_version();
-        match self.cluster_version() {
-            in_force if in_force >= needed => Ok(()),
-            in_force if is_known => Err(VersionError::TooLow(RequestError::ClusterVersion {
-                needed,
-                in_force,
-            })),
-            _ => Err(VersionError::Unknown),
-        }
+    /// Fails unless the cluster version in force is at least `needed`. Call it before proposing or
+    /// sending anything that the previous release cannot decode.
+    ///
+    /// # Errors
+    /// [`RequestError::ClusterVersion`], which names the command that raises the version.
+    pub fn require(&self, needed: u32) -> Result<(), RequestError> {
+        let in_force = self.cluster_version();
+        (in_force >= needed).ok_or(RequestError::ClusterVersion { needed, in_force })
     }
 
     /// Returns the form in which this store's units write large strings.
@@ -129,19 +107,6 @@ impl ClusterState {
     /// Makes this store's units write strings whole until the result is dropped.
     pub(crate) fn keep_strings_whole(&self) -> Arc<()> {
         Arc::clone(&self.whole_strings)
-    }
-
-    /// Encodes a command as a log entry. Every proposal of the store is built here, so no entry
-    /// reaches a store that cannot decode it.
-    pub(crate) fn encode_entry(
-        &self,
-        epoch: RegionEpoch,
-        command: &Command,
-    ) -> Result<Envelope, VersionError> {
-        self.require(command.operation.version_min())?;
-        Ok(Envelope::build(epoch, command.encoded_len(), |out| {
-            command.encode_into(out)
-        }))
     }
 
     /// Returns the metadata that the data directory keeps alongside the store's identity.
@@ -222,7 +187,6 @@ impl ClusterState {
     /// Raises the cluster version. The new version must already be persisted.
     pub(crate) fn set_cluster_version(&self, version: u32) {
         self.cluster_version.fetch_max(version, Ordering::Relaxed);
-        self.knows_version.store(true, Ordering::Release);
     }
 
     /// Returns the stores whose disks are full, unless there are none.
@@ -242,31 +206,26 @@ impl ClusterState {
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
-
     use tinykv_env::OsEnv;
-    use tinykv_keys::cluster_version::STEPS_FROM;
     use tinykv_process::identity::{DataDir, Role};
 
     use super::*;
-    use crate::serve::ServeError;
-    use crate::serve::routing::RegionError;
 
     #[test]
-    fn a_new_store_is_busy_until_it_knows_the_cluster_version() {
+    fn a_feature_is_refused_until_its_version_is_in_force() {
         let path = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(OsEnv::shared(), path.path(), Role::Store).expect("it is new");
         let cluster = ClusterState::new(dir.record());
-        let require = |needed| cluster.require(needed).map_err(ServeError::from);
-        assert_matches!(require(CLUSTER_VERSION_MIN), Ok(()));
-        assert_matches!(
-            require(STEPS_FROM),
-            Err(ServeError::Region(RegionError::Busy { .. }))
+        let in_force = cluster.cluster_version();
+        let needed = in_force + 1;
+        assert_eq!(cluster.require(in_force), Ok(()));
+        assert_eq!(
+            cluster.require(needed),
+            Err(RequestError::ClusterVersion { needed, in_force })
         );
 
-        cluster.set_cluster_version(CLUSTER_VERSION_MIN);
-        assert_matches!(require(STEPS_FROM), Err(ServeError::Refused(_)));
-        cluster.set_cluster_version(STEPS_FROM);
-        assert_matches!(require(STEPS_FROM), Ok(()));
+        cluster.set_cluster_version(needed);
+        cluster.set_cluster_version(in_force);
+        assert_eq!(cluster.require(needed), Ok(()), "the version never falls");
     }
 }

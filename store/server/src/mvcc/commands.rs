@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Operation, Reply};
-use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_machine::batch::Progress;
 use tinykv_machine::cost;
 use tinykv_machine::limits::{self, RequestError};
@@ -157,7 +156,6 @@ impl MvccService {
         to: &Destination,
         range: KeyRange,
     ) -> Result<Bytes, ServeError> {
-        self.check_cluster_version()?;
         Space::Plain.check_bound(&range.lower)?;
         Space::Plain.check_bound(&range.upper)?;
         let operation = Operation::Destroy {
@@ -277,11 +275,6 @@ impl MvccService {
             }
         }
         Ok(None)
-    }
-
-    /// Refuses a read or a restore in a cluster whose version has no MVCC transactions.
-    pub(crate) fn check_cluster_version(&self) -> Result<(), ServeError> {
-        Ok(self.shared.cluster.require(PERCOLATOR_FROM)?)
     }
 
     /// Validates a command's keys and timestamps before it is proposed.

@@ -38,6 +38,7 @@ use tinykv_replica::RegionState;
 
 use crate::context::StoreContext;
 use crate::context::background::{published_state, regions_between};
+use crate::context::log_entry;
 use crate::context::platform::Platform;
 
 /// Rounds in each interval of garbage collection. At most one of them flushes.
@@ -277,8 +278,7 @@ pub(crate) async fn advance_time(context: &StoreContext, group: GroupId) {
             now,
             operation: Operation::AdvanceTime,
         };
-        let envelope = context.cluster.encode_entry(epoch, &command);
-        let envelope = envelope.expect("every cluster version can advance the time");
+        let envelope = log_entry::encode(epoch, &command);
         context.pauses.wait(&command.operation, platform).await;
         let outcome = platform.propose(target, envelope).await;
         tracing::debug!(%group, ?outcome, "advanced the expiry clock");

@@ -22,6 +22,7 @@ use super::metrics::Kind;
 use super::read::node_target;
 use super::routing::{RegionError, Target};
 use super::{Calls, ServeError, load, outcome};
+use crate::context::log_entry;
 use crate::context::platform::{Platform, PlatformFuture};
 
 /// A value that must live until the outcome of a command is known.
@@ -118,7 +119,7 @@ impl Calls {
         {
             return Err(RegionError::CLOSED.into());
         }
-        let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
+        let envelope = log_entry::encode(target.epoch, &command);
         let is_commit = matches!(command.operation, Operation::Percolator(_));
         drop(command);
         let platform = &self.shared.platform;

@@ -164,7 +164,7 @@ fn merging_machine_states_keeps_the_maximum_of_each_field() {
     assert_eq!(
         old,
         b"\x01\x05\0\0\0\0\0\0\0".as_slice(),
-        "older builds read it"
+        "the shortest form is written"
     );
     assert_eq!(new, b"\x02\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0".as_slice());
     for (target, source) in [(&old, &new), (&new, &old)] {

@@ -125,7 +125,7 @@ fn no_step_runs_if_an_expected_value_differs() {
 }
 
 #[test]
-fn an_expected_value_can_ignore_the_expiry_from_version_9() {
+fn an_expected_value_can_ignore_the_expiry() {
     let mut single = Single::open();
     let values = vec![
         put(b"expiring", "v", NextExpiry::After(5)),
@@ -145,11 +145,6 @@ fn an_expected_value_can_ignore_the_expiry_from_version_9() {
             value: value.ok(),
         };
         expected.ignore_expiry();
-        let list = StepList {
-            expected: vec![expected.clone()],
-            steps: Vec::new(),
-        };
-        assert_eq!(tinykv_command::Operation::Steps(list).version_min(), 9);
         let outcome = single.transact(now, vec![expected], vec![step(b"l", Change::Remove)]);
         assert_eq!(outcome != StepsOutcome::Unexpected, is_met, "{key:?}");
     }

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tinykv_keys::cluster_version::VERIFICATION_FROM;
 use tinykv_lsm::{DamagedTable, Lsm, LsmError, Snapshot};
 use tinykv_machine::{probe, space};
 use tinykv_raft::{GroupId, PeerId};
@@ -157,9 +156,7 @@ fn maybe_save(context: &RegionsContext) {
     let record = state.record.clone();
     state.saved = (record.clone(), now);
     drop(state);
-    if context.cluster.cluster_version() >= VERIFICATION_FROM
-        && let Err(error) = record.save(context.cluster.files())
-    {
+    if let Err(error) = record.save(context.cluster.files()) {
         tracing::warn!("cannot save the progress of verification: {error}");
     }
 }

@@ -11,6 +11,7 @@ use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::{NotFresh, Region};
 
 use super::Freshness;
+use super::follower::followed_region;
 use crate::serve::Calls;
 use crate::serve::admission::memory::Unreserved;
 use crate::serve::call::{Call, call_guard};
@@ -65,7 +66,7 @@ impl Calls {
                 .ok_or(NotAtOnce::Other)?,
             None => {
                 let view = entry.view();
-                let region = self.followed_region(&view).filter(|it| inside(it).is_ok());
+                let region = followed_region(&view).filter(|it| inside(it).is_ok());
                 self.follower_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
             }
         };

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::FOLLOWER_READS_FROM;
 use tinykv_machine::probe;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::{RegionEntry, RegionView};
@@ -41,7 +40,7 @@ impl Calls {
         if view.leads {
             return self.pass_barrier(&entry, Duration::MAX).await;
         }
-        self.followed_region(&view).is_some() && self.catch_up(&entry, arrival, Duration::MAX).await
+        followed_region(&view).is_some() && self.catch_up(&entry, arrival, Duration::MAX).await
     }
 
     /// Like [`Calls::check_local_leader`], but accepts a follower if the target allows that, and then also
@@ -53,7 +52,7 @@ impl Calls {
         if target.staleness_max.is_some()
             && let Some(entry) = self.shared.platform.directory().group(target.region)
             && let view = entry.view()
-            && let Some(region) = self.followed_region(&view)
+            && let Some(region) = followed_region(&view)
             && (target.store, target.peer) == (self.shared.store, view.peer)
             && target.epoch.version == region.epoch.version
         {
@@ -69,12 +68,6 @@ impl Calls {
         self.check_local_leader(target)
             .err()
             .unwrap_or(RegionError::StaleCommand)
-    }
-
-    /// Returns the region of a follower, if the cluster version allows reading it.
-    pub(super) fn followed_region<'a>(&self, view: &'a RegionView) -> Option<&'a Arc<Region>> {
-        let is_allowed = self.shared.cluster.cluster_version() >= FOLLOWER_READS_FROM;
-        view.region.as_ref().filter(|_| is_allowed && !view.leads)
     }
 
     /// Takes a follower's snapshot for a call, and first asks the leader if necessary.
@@ -198,4 +191,9 @@ impl Calls {
             () = platform.sleep(patience) => false,
         }
     }
+}
+
+/// Returns the region of a replica that does not lead it.
+pub(super) fn followed_region(view: &RegionView) -> Option<&Arc<Region>> {
+    view.region.as_ref().filter(|_| !view.leads)
 }
