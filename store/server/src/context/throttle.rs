@@ -11,7 +11,7 @@ use super::platform::Platform;
 /// A store is busy if it has applied this many writes in the current and the previous second.
 const BUSY_WRITES: u64 = 100;
 
-/// The share while placement reports none, as that of an older release does.
+/// The share until placement has reported one.
 const CPU_PERCENT_DEFAULT: u32 = 25;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -357,12 +357,6 @@ impl Splitter {
         let shown = to_proto(region);
         let answer = self.platform.ask_batch_split(shown, keys, reason).await;
         let (given, places) = answer.map_err(SplitError::Placement)?;
-        // Placement members of the first release return no split keys.
-        let places = if places.is_empty() {
-            keys.to_vec()
-        } else {
-            places
-        };
         if given.len() != places.len() {
             return Err(SplitError::WrongIdCount {
                 asked: places.len(),

@@ -223,7 +223,7 @@ impl Pd for Placement {
         Ok(Response::new(pdpb::AskBatchSplitResponse {
             header: header(),
             ids: ids.collect(),
-            split_keys: Vec::new(),
+            split_keys: request.split_keys,
         }))
     }
 

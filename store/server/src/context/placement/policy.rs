@@ -57,15 +57,13 @@ impl Placement {
             header: None,
             known_revision: guard.saved_revision(),
         };
-        let policy = match self.link.call(request).await {
-            Ok(answer) if answer.policy.is_empty() => return Ok(()),
-            Ok(answer) => Policy::decode(&answer.policy).ok_or_else(|| CallError::NoAnswer {
-                cause: "its policy is from a newer release".to_owned(),
-            })?,
-            // An older release has no users.
-            Err(CallError::Unsupported) => Policy::default(),
-            Err(error) => return Err(error),
-        };
+        let answer = self.link.call(request).await?;
+        if answer.policy.is_empty() {
+            return Ok(());
+        }
+        let policy = Policy::decode(&answer.policy).ok_or_else(|| CallError::NoAnswer {
+            cause: "its policy is from a newer release".to_owned(),
+        })?;
         guard.adopt_policy(Arc::new(policy)).await;
         Ok(())
     }
