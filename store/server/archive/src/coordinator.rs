@@ -17,7 +17,7 @@ use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Enter, Record, Role, Span};
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse};
 
-use crate::{Archive, Fence, Host, Timing, orders};
+use crate::{Archive, Fence, Host, Timing};
 
 /// Maximum length of a reported problem, in characters.
 const ERROR_CHARS_MAX: usize = 2048;
@@ -211,7 +211,6 @@ impl<'a> Coordinator<'a> {
         let _turn = self.turn.lock().await;
         let mut next = self.record();
         change(&mut next);
-        orders::fit(&mut next, self.cluster_version());
         let is_changed = next != self.record();
         next.revision += u64::from(is_changed);
         let request = ArchiveRecordRequest {

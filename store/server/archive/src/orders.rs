@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use tinykv_backup::Error;
-use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Role, Source, Target};
 
@@ -183,31 +182,6 @@ pub fn cancel(record: &mut Record) -> Result<(), Error> {
         }
         _ if record.pending_fence.take().is_some() => Ok(()),
         _ => refuse("no promotion is pending"),
-    }
-}
-
-/// Removes the fields that the processes of a cluster version may not know. They would drop them, so that
-/// the stored record would differ from the one that was sent.
-pub fn fit(record: &mut Record, cluster_version: u32) {
-    if cluster_version >= FENCES_FROM {
-        return;
-    }
-    record.fence_secret.clear();
-    record.gap_reason.clear();
-    record.periods.clear();
-    (record.pending_fence, record.restorable_from_ms) = (None, 0);
-    let mut cuts = vec![&mut record.cut];
-    cuts.extend(record.origin.as_mut().map(|it| &mut it.cut));
-    if let Some(source) = &mut record.source {
-        source.fence_secret.clear();
-        (source.is_closing, source.has_primary_left) = (false, false);
-        (source.options, source.adoption, source.has_configuration) = (None, None, false);
-        source.obstacle.clear();
-        source.is_encrypted = false;
-        cuts.push(&mut source.needed);
-    }
-    for cut in cuts.into_iter().flatten() {
-        (cut.wall_ms, cut.began_wall_ms) = (0, 0);
     }
 }
 

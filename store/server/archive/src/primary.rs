@@ -261,7 +261,7 @@ fn next_cut(previous: Cut, response: &ArchiveRecordResponse, elapsed: Duration) 
 
 /// Returns whether a batch is that of a promotion of the record's history.
 fn closes(batch: &Batch, record: &Record) -> bool {
-    // Either side lacks a secret for a moment after the cluster version was raised.
+    // A history that 0.1.4 began has no secret until its upgraded primary has drawn one.
     let is_upgrading = batch.fence_secret.is_empty() && batch.series == record.series;
     batch.closed_by != 0 && (batch.fence_secret == record.fence_secret || is_upgrading)
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use tinykv_backup::Error;
-use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{Batch, Cut, Promotion, Record, Replay, Segment, Source};
@@ -189,9 +188,8 @@ impl Standby<'_> {
             }
             self.check_last_batch(&archive).await?;
             self.check_fence().await?;
-            // A base of 0.1.4, or an order of its tinykv-ctl, leaves the standby without a configuration.
+            // A base or a record that 0.1.4 wrote leaves the standby without a configuration.
             if !source.has_configuration
-                && coordinator.cluster_version() >= FENCES_FROM
                 && let Ok(Some(batch)) = archive.full_batch(record.batch).await
             {
                 self.adopt_batch(&batch, &|_| {}).await?;

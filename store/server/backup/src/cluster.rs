@@ -10,7 +10,6 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_client::placement::Link;
 use tinykv_keys::RoutingKey;
-use tinykv_keys::cluster_version::{ENCRYPTION_FROM, STATE_COPIES_FROM};
 use tinykv_proto::archive::{ArchiveRequest, ArchiveResponse};
 use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{
@@ -83,10 +82,6 @@ impl Cluster {
 
     /// Like `start`, but without retries.
     pub async fn start_once(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
-        if request.key_id != 0 {
-            self.require_version(ENCRYPTION_FROM, "encrypted backups")
-                .await?;
-        }
         let regions = self.refresh().await?;
         let first = regions
             .iter()
@@ -94,11 +89,10 @@ impl Cluster {
         let store = first.map_or(0, |it| it.leader.store_id);
 
         // During an upgrade, a store before 0.2.0 may coordinate. It would default to less.
-        let has_configuration = self.cluster_version().await? >= STATE_COPIES_FROM;
         let request = StartRequest {
             is_one_moment: is_one_moment(request),
-            with_users: has_configuration && !request.without_users,
-            with_settings: has_configuration && !request.without_settings,
+            with_users: !request.without_users,
+            with_settings: !request.without_settings,
             ..request.clone()
         };
         let answer = self.store(store)?.start(request).await;
@@ -307,9 +301,6 @@ impl Host for Cluster {
         request: &'a StartRequest,
     ) -> HostFuture<'a, Option<Configuration>> {
         Box::pin(async {
-            if self.cluster_version().await? < STATE_COPIES_FROM {
-                return Ok(None);
-            }
             let request = ExportConfigurationRequest {
                 header: None,
                 with_users: !request.without_users,

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
-use tinykv_keys::cluster_version::ENCRYPTION_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Manifest, Part, Progress, StartRequest};
 use tinykv_proto::pdpb::UpdateServiceGcSafePointRequest;
@@ -75,10 +74,6 @@ impl Job {
         place
             .keys()
             .require(request.key_id, "the requested backup")?;
-        if !place.keys().is_empty() {
-            host.require_version(ENCRYPTION_FROM, "encrypted backups")
-                .await?;
-        }
         let manifest = empty_manifest(&*host, request).await?;
         let begun_at = host.now();
         place.claim(manifest.cluster_id).await?;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_keys::cluster_version::{ENCRYPTION_FROM, EXPIRY_DELAY_FROM, UNITS_FROM};
+use tinykv_keys::cluster_version::EXPIRY_DELAY_FROM;
 use tinykv_keys::{Bounds, Database, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
@@ -68,18 +68,6 @@ impl Restore<'_> {
         let files = self.files();
         with_retries(self.cluster, || self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
-        if files.iter().any(|it| it.family() == Family::Collections) {
-            // An older store would restore them as strings.
-            self.cluster
-                .require_version(UNITS_FROM, "the backup has Redis collections, which")
-                .await?;
-        }
-        if files.iter().any(|it| it.key_id != 0) {
-            // An older store would take the files for damaged.
-            self.cluster
-                .require_version(ENCRYPTION_FROM, "encrypted backups")
-                .await?;
-        }
         if self.expiry_delay_ms() > 0 {
             // An older store would let the keys expire early.
             self.cluster

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, EngineOptions};
 use tinykv_env::{Env, OsEnv};
 use tinykv_keys::Bounds;
-use tinykv_keys::cluster_version::RAISED_EPOCHS_FROM;
 use tinykv_node::storage::Storage;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
@@ -27,6 +26,10 @@ use tinykv_wal::{Batch, Record};
 use crate::decision::{Decision, RegionPlan, ReplicaView, decide};
 use crate::overlay::Overlay;
 use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
+
+/// The first cluster version whose logs may raise the epoch of a recovered region. A recovery reads
+/// directories before any raise, so it meets all versions.
+const RAISED_EPOCHS_FROM: u32 = 8;
 
 /// A recovery plan for the directories of some stopped stores.
 #[derive(Debug)]

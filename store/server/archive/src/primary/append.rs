@@ -6,7 +6,6 @@ use std::mem::take;
 use bytes::Bytes;
 use prost::Message;
 use tinykv_backup::Error;
-use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{
@@ -104,10 +103,8 @@ impl Primary<'_> {
 
         // The stores note the cut before any batch says that they have (B12).
         let cut = batch.cuts[batch.cuts.len() - 1];
-        if coordinator.cluster_version() >= FENCES_FROM {
-            let stores = self.answered.lock().clone();
-            batch.witnesses = coordinator.gather_witnesses(&stores, cut.timestamp).await;
-        }
+        let stores = self.answered.lock().clone();
+        batch.witnesses = coordinator.gather_witnesses(&stores, cut.timestamp).await;
 
         // Placement's answer follows the cuts, so the batch has every user that their writes could have.
         let request = ArchiveRecordRequest {

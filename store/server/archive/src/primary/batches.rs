@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_backup::Error;
-use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{ArchiveRequest, Batch, PositionList};
 
@@ -123,12 +122,10 @@ impl Primary<'_> {
             || self.wanted_after.lock().is_some_and(|it| it < last.began)
     }
 
-    /// Gives the cluster's history a fence, unless it has one or the cluster version is too old.
+    /// Gives the cluster's history a fence, unless it has one.
     async fn maybe_draw_secret(&self) -> Result<(), Error> {
         let coordinator = self.coordinator;
-        if coordinator.cluster_version() < FENCES_FROM
-            || !coordinator.record().fence_secret.is_empty()
-        {
+        if !coordinator.record().fence_secret.is_empty() {
             return Ok(());
         }
         let words = [(); SECRET_WORDS].map(|()| coordinator.host.random().to_le_bytes());
