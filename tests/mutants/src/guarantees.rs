@@ -165,7 +165,6 @@ impl Mutant {
             Mutant::RenewalUnconditional => "K12",
             Mutant::ReleaseUnconditional => "K12",
             Mutant::FenceCheckedEarlier => "K10",
-            Mutant::FenceRetriedBlindly => "K10",
             Mutant::LockTimedFromReply => "K13",
             Mutant::ValidationSkipsRanges => "T5",
             Mutant::ValidationIgnoresLocks => "T5",

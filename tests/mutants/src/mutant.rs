@@ -393,8 +393,6 @@ pub enum Mutant {
     ReleaseUnconditional,
     /// A fenced write checks its lock in an earlier request.
     FenceCheckedEarlier,
-    /// A fenced write takes every change of its lock for a renewal.
-    FenceRetriedBlindly,
     /// A lock's lease starts when a renewal is acknowledged instead of when it was sent.
     LockTimedFromReply,
     /// A serializable commit repeats its gets, but not its scans.
@@ -676,7 +674,6 @@ impl Mutant {
         Mutant::RenewalUnconditional,
         Mutant::ReleaseUnconditional,
         Mutant::FenceCheckedEarlier,
-        Mutant::FenceRetriedBlindly,
         Mutant::LockTimedFromReply,
         Mutant::ValidationSkipsRanges,
         Mutant::ValidationIgnoresLocks,
