@@ -61,6 +61,9 @@ pub enum When {
 }
 
 /// The action of a step.
+///
+/// Nothing builds the variants that are *replay only*. Old logs contain them, so their encodings and
+/// effects must not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Only reads the key.
@@ -86,7 +89,7 @@ pub enum Change {
         /// The amount to add.
         delta: i64,
     },
-    /// Adds to a decimal number. A missing value counts as 0.
+    /// Replay only. Adds to a decimal number. A missing value counts as 0.
     AddDecimal {
         /// The amount to add, as text.
         delta: Bytes,
@@ -96,15 +99,15 @@ pub enum Change {
         /// The bytes to append.
         suffix: Bytes,
     },
-    /// Overwrites part of a value. A gap between the value's end and the offset is filled with
-    /// zeros.
+    /// Replay only. Overwrites part of a value. A gap between the value's end and the offset is
+    /// filled with zeros.
     Overwrite {
         /// Offset from the start of the value, in bytes.
         offset: u64,
         /// The bytes to write. If empty, nothing is stored.
         bytes: Bytes,
     },
-    /// Copies the value and its expiry to another key.
+    /// Replay only. Copies the value and its expiry to another key.
     Copy {
         /// The destination key.
         to: Bytes,
@@ -126,13 +129,13 @@ pub enum NextExpiry {
     At(PlacementTime),
     /// Keeps the current expiry.
     Kept,
-    /// Extends the current expiry by this many milliseconds. A key without an expiry stays without
-    /// one.
+    /// Replay only. Extends the current expiry by this many milliseconds. A key without an expiry
+    /// stays without one.
     Later(u64),
 }
 
 /// A condition on the current expiry that must hold for a new one to be set. The default always
-/// holds.
+/// holds, and all others are replay only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryCondition {
     /// Whether the key must have an expiry, or must not have one.

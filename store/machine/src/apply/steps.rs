@@ -1,11 +1,12 @@
 //! Applies step lists. The steps execute on an in-memory copy of the keys, which is
 //! written after the last step.
 
+mod replay;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use tinykv_command::Reply;
-use tinykv_command::decimal::{self, DecimalError};
 use tinykv_command::steps::{
     Change, NextExpiry, Step, StepError, StepList, StepOutcome, StepsOutcome, When,
 };
@@ -196,44 +197,21 @@ impl WorkingSet {
                 outcome.number = number.checked_add(delta).ok_or(StepError::Overflow)?;
                 self.put(key, Bytes::from(outcome.number.to_string()), expires_at);
             }
-            Change::AddDecimal { delta } => {
-                let number = payload.unwrap_or(Bytes::from_static(b"0"));
-                let sum = decimal::add(&number, &delta).map_err(|error| match error {
-                    DecimalError::Malformed => StepError::NotADecimal,
-                    DecimalError::TooLarge => StepError::DecimalOverflow,
-                })?;
-                outcome.text = Bytes::from(sum);
-                self.put(key, outcome.text.clone(), expires_at);
-            }
             Change::Append { suffix } => {
                 let payload = payload.unwrap_or_default();
                 let payload = overwrite_at(&payload, payload.len() as u64, &suffix)?;
                 outcome.number = payload.len() as i64;
                 self.put(key, payload, expires_at);
             }
+            Change::AddDecimal { delta } => outcome.text = self.add_decimal(key, &delta)?,
             Change::Overwrite { offset, bytes } => {
-                let payload = payload.unwrap_or_default();
-                outcome.number = payload.len() as i64;
-                if !bytes.is_empty() {
-                    let payload = overwrite_at(&payload, offset, &bytes)?;
-                    outcome.number = payload.len() as i64;
-                    self.put(key, payload, expires_at);
-                }
+                outcome.number = self.overwrite(key, offset, &bytes)? as i64;
             }
             Change::Copy {
                 to,
                 replaces,
                 moves,
-            } => {
-                let payload = payload.ok_or(StepError::NotFound)?;
-                outcome.done = replaces || !self.values.contains_key(&to);
-                if outcome.done {
-                    if moves {
-                        self.remove(key);
-                    }
-                    self.put(to, payload, expires_at);
-                }
-            }
+            } => outcome.done = self.copy(key, to, replaces, moves)?,
         }
         Ok(())
     }
