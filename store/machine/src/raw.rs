@@ -1,8 +1,6 @@
 //! Raw calls, independent of the wire format: turns write requests into commands and serves reads
 //! from snapshots.
 
-mod crc64;
-
 pub mod plan;
 pub mod ranges;
 pub mod read;

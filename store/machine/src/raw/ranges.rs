@@ -1,11 +1,14 @@
 //! Reads over several ranges of a snapshot: batch scans and checksums.
 
 use bytes::Bytes;
+use crc::{CRC_64_XZ, Crc, Table};
 
-use super::crc64::crc64;
 use super::read::{Order, Scan, ScanControl, ScanResult, Values, View, ViewError};
 use crate::limits::SCAN_KEYS_MAX;
 use crate::space::Space;
+
+/// The CRC with which TiKV computes checksums.
+static CRC_64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
 /// A range of user keys. An empty upper bound means unbounded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +45,10 @@ pub struct Checksum {
 impl Checksum {
     /// Adds a pair.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.checksum ^= crc64([key, value]);
+        let mut digest = CRC_64.digest();
+        digest.update(key);
+        digest.update(value);
+        self.checksum ^= digest.finalize();
         self.pairs += 1;
         self.bytes += (key.len() + value.len()) as u64;
     }
@@ -94,5 +100,17 @@ impl View<'_> {
             )?;
         }
         Ok(sum)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_has_the_published_check_value_of_crc_64_xz() {
+        let mut sum = Checksum::default();
+        sum.add(b"1234", b"56789");
+        assert_eq!(sum.checksum, 0x995D_C9BB_DF19_39FA);
     }
 }

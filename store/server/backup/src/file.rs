@@ -137,9 +137,5 @@ pub fn checksum(key: &[u8], value: &[u8]) -> u64 {
 
 /// Returns the hash that names a file, in hexadecimal.
 pub fn sha256(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes)
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(digest(&SHA256, bytes))
 }
