@@ -188,7 +188,8 @@ impl Calls {
         platform: Arc<dyn Platform>,
         context: &StoreContext,
         stop: Stop,
-        (shares, memory): (&Shares, MemoryMonitor),
+        shares: &Shares,
+        memory: MemoryMonitor,
         backlog: BacklogRule,
     ) -> Calls {
         Calls {

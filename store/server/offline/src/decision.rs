@@ -127,7 +127,7 @@ pub(super) fn decide(views: &[ReplicaView], known: &[Region], may_raise_epoch: b
     let term = Term(term.unwrap_or_default().0 + LEAD);
     let abandonment = abandon_series(view, term);
     let last = abandonment.as_ref().map_or(view.last, |it| it.id);
-    match forced_removal_entries(region, (view.peer.id, &kept), last, term, raised_epoch) {
+    match forced_removal_entries(region, view.peer.id, &kept, last, term, raised_epoch) {
         Err(refusal) => Decision::Blocked(format!("{refusal:?}")),
         Ok(entries) => {
             let peers = region.peers.iter().copied();
@@ -171,7 +171,7 @@ mod tests {
 
     use super::*;
 
-    fn view(id: u64, last: (u64, u64), is_damaged: bool) -> ReplicaView {
+    fn view(id: u64, last_term: u64, last_index: u64, is_damaged: bool) -> ReplicaView {
         let peers = (1..=3).map(|id| Peer::voter(PeerId(id), StoreId(id)));
         let region = Region {
             id: GroupId(2),
@@ -184,10 +184,10 @@ mod tests {
             settled: region.clone(),
             state: RegionState::new(region, true, Bytes::new()),
             last: EntryId {
-                term: Term(last.0),
-                index: LogIndex(last.1),
+                term: Term(last_term),
+                index: LogIndex(last_index),
             },
-            term: Term(last.0 + id),
+            term: Term(last_term + id),
             is_damaged,
             problem: None,
         }
@@ -211,37 +211,37 @@ mod tests {
 
     #[test]
     fn a_region_with_a_majority_is_left_alone() {
-        let views = [view(1, (2, 9), false), view(3, (2, 7), false)];
+        let views = [view(1, 2, 9, false), view(3, 2, 7, false)];
         assert_matches!(decide(&views), Decision::HasQuorum);
     }
 
     #[test]
     fn recovery_picks_the_longest_log_of_the_newest_term() {
-        assert_eq!(continued(&[view(2, (2, 9), false)]), (0, vec![2], 4));
+        assert_eq!(continued(&[view(2, 2, 9, false)]), (0, vec![2], 4));
         let views = [
-            view(1, (2, 9), false),
-            view(2, (3, 5), true),
-            view(3, (2, 99), true),
+            view(1, 2, 9, false),
+            view(2, 3, 5, true),
+            view(3, 2, 99, true),
         ];
         assert_eq!(continued(&views), (1, vec![1, 2], 5));
         let views = [
-            view(1, (2, 9), true),
-            view(2, (2, 9), true),
-            view(3, (2, 9), false),
+            view(1, 2, 9, true),
+            view(2, 2, 9, true),
+            view(3, 2, 9, false),
         ];
         assert_eq!(continued(&views), (2, vec![3], 5));
     }
 
     #[test]
     fn an_uncommitted_removal_gives_no_majority() {
-        let mut alone = view(1, (2, 9), false);
+        let mut alone = view(1, 2, 9, false);
         alone.state.region.peers.truncate(1);
         assert_matches!(decide(&[alone]), Decision::Recover(it) if it.entries.is_empty());
     }
 
     #[test]
     fn a_replica_that_missed_a_split_does_not_overlap_the_child() {
-        let views = [view(1, (2, 9), false)];
+        let views = [view(1, 2, 9, false)];
         let mut child = views[0].settled.clone();
         (child.id, child.start) = (GroupId(8), "m".into());
         child.epoch.version += 1;
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn recovery_skips_a_replica_whose_log_cannot_be_applied() {
-        let mut views = [view(1, (2, 9), false), view(2, (2, 5), true)];
+        let mut views = [view(1, 2, 9, false), view(2, 2, 5, true)];
         views[0].problem = Some("lost".to_owned());
         assert_eq!(continued(&views), (1, vec![2], 4));
         let blocked = decide(&views[..1]);

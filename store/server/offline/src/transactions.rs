@@ -16,8 +16,12 @@ use tinykv_transaction::record::{Change, Lock, Newest, Past, Value};
 
 use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
 
-/// A change, and the start timestamp of its transaction.
-type CommittedChange = (Change, Timestamp);
+/// A change that a transaction has committed.
+struct CommittedChange {
+    change: Change,
+    /// The start timestamp of the transaction.
+    start: Timestamp,
+}
 
 impl StoppedStore {
     /// Passes every transactional key of a range and its value to `each`, in order, until that breaks.
@@ -32,7 +36,7 @@ impl StoppedStore {
         upper: &[u8],
         each: impl FnMut(&[u8], &Bytes) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B, u64>, OfflineError> {
-        let read = self.read_versions((lower, upper), each);
+        let read = self.read_versions(lower, upper, each);
         read.map_err(|cause| unreadable_error(&self.dir, &cause))
     }
 
@@ -50,15 +54,16 @@ impl StoppedStore {
 
     fn read_versions<B>(
         &self,
-        range: (&[u8], &[u8]),
+        lower: &[u8],
+        upper: &[u8],
         mut each: impl FnMut(&[u8], &Bytes) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B, u64>, LsmError> {
-        let (mut locked, undecided) = self.committed_locks(range)?;
+        let (mut locked, undecided) = self.committed_locks(lower, upper)?;
         let mut pass = |key: &[u8], committed| -> Result<_, LsmError> {
             let value = self.value_after(key, committed)?;
             Ok(value.map_or(ControlFlow::Continue(()), |value| each(key, &value)))
         };
-        let mut flow = self.visit(Kind::Newest, range, |key, record| {
+        let mut flow = self.visit(Kind::Newest, lower, upper, |key, record| {
             while let Some(entry) = locked.first_entry().filter(|entry| *entry.key() < key) {
                 let (key, committed) = entry.remove_entry();
                 if let ControlFlow::Break(end) = pass(&key, committed)? {
@@ -68,10 +73,11 @@ impl StoppedStore {
             let newest = Newest::decode(record)
                 .ok()
                 .and_then(|newest| newest.version);
-            match locked
-                .remove(&key)
-                .or(newest.map(|it| (it.change, it.start)))
-            {
+            let newest = newest.map(|it| CommittedChange {
+                change: it.change,
+                start: it.start,
+            });
+            match locked.remove(&key).or(newest) {
                 Some(committed) => pass(&key, committed),
                 None => Ok(ControlFlow::Continue(())),
             }
@@ -85,15 +91,22 @@ impl StoppedStore {
     /// Returns the changes in the locks of committed transactions, and the number of undecided ones.
     fn committed_locks(
         &self,
-        range: (&[u8], &[u8]),
+        lower: &[u8],
+        upper: &[u8],
     ) -> Result<(BTreeMap<Vec<u8>, CommittedChange>, u64), LsmError> {
         let (mut committed, mut undecided) = (BTreeMap::new(), 0);
-        let _: ControlFlow<()> = self.visit(Kind::Lock, range, |key, record| {
+        let _: ControlFlow<()> = self.visit(Kind::Lock, lower, upper, |key, record| {
             if let Ok(lock) = Lock::decode(record)
                 && let Some(change) = lock.intent.change()
             {
                 match self.is_committed(&lock)? {
-                    Some(true) => drop(committed.insert(key, (change.clone(), lock.start))),
+                    Some(true) => {
+                        let change = CommittedChange {
+                            change: change.clone(),
+                            start: lock.start,
+                        };
+                        committed.insert(key, change);
+                    }
                     Some(false) => {}
                     None => undecided += 1,
                 }
@@ -118,7 +131,7 @@ impl StoppedStore {
     fn value_after(
         &self,
         key: &[u8],
-        (change, start): CommittedChange,
+        CommittedChange { change, start }: CommittedChange,
     ) -> Result<Option<Bytes>, LsmError> {
         match change {
             Change::Delete => Ok(None),
@@ -131,7 +144,8 @@ impl StoppedStore {
     fn visit<B>(
         &self,
         kind: Kind,
-        (lower, upper): (&[u8], &[u8]),
+        lower: &[u8],
+        upper: &[u8],
         mut each: impl FnMut(Vec<u8>, &Bytes) -> Result<ControlFlow<B>, LsmError>,
     ) -> Result<ControlFlow<B>, LsmError> {
         let clamp = |region: &Region| {

@@ -18,7 +18,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Answer, Outcome, Refusal, Region};
 
 use super::platform::Platform;
-use super::task_failures::{Step, Task};
+use super::task_failures::{RegionStep, Step, Task};
 use super::{StoreContext, log_entry};
 
 /// Time limit for one command.
@@ -72,7 +72,8 @@ pub(crate) async fn read_region<T: Send + 'static, E: Display>(
     region: &Region,
     look: impl FnOnce(&Lsm, &Region) -> Result<T, E> + Send + 'static,
 ) -> Option<T> {
-    let (platform, key) = (&context.platform, (region.id, task, Step::Read));
+    let platform = &context.platform;
+    let id = region.id;
     if platform
         .directory()
         .group(region.id)
@@ -83,7 +84,7 @@ pub(crate) async fn read_region<T: Send + 'static, E: Display>(
     let (lsm, region) = (platform.lsm().clone(), region.clone());
     let found = platform.on_pool(move || look(&lsm, &region).map_err(|error| error.to_string()));
     let found = found.await.ok()?;
-    record(context, key, found.as_ref().err().cloned());
+    record(context, id, task, Step::Read, found.as_ref().err().cloned());
     found.ok()
 }
 
@@ -128,12 +129,19 @@ pub(crate) async fn propose(
         Outcome::Undetermined(reason) => Some(format!("the write is not confirmed ({reason:?})")),
     };
     let is_applied = error.is_none();
-    record(context, (region.id, task, Step::Write), error);
+    record(context, region.id, task, Step::Write, error);
     is_applied
 }
 
 /// Records an attempt of a task with its error, if it had one.
-pub(crate) fn record(context: &StoreContext, key: (GroupId, Task, Step), error: Option<String>) {
+pub(crate) fn record(
+    context: &StoreContext,
+    region: GroupId,
+    task: Task,
+    step: Step,
+    error: Option<String>,
+) {
+    let key = RegionStep { region, task, step };
     context
         .task_failures
         .record(key, error, context.platform.now());

@@ -32,9 +32,17 @@ pub(crate) enum Step {
     Write,
 }
 
+/// One step of a task in one region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RegionStep {
+    pub(crate) region: GroupId,
+    pub(crate) task: Task,
+    pub(crate) step: Step,
+}
+
 /// The steps whose last attempt has failed.
 #[derive(Debug, Default)]
-pub struct TaskFailures(Mutex<BTreeMap<(GroupId, Task, Step), Failure>>);
+pub struct TaskFailures(Mutex<BTreeMap<RegionStep, Failure>>);
 
 /// An unbroken series of failed attempts.
 #[derive(Debug)]
@@ -46,7 +54,7 @@ struct Failure {
 
 impl TaskFailures {
     /// Records an attempt with its error, if it had one.
-    pub(crate) fn record(&self, key: (GroupId, Task, Step), error: Option<String>, now: Duration) {
+    pub(crate) fn record(&self, key: RegionStep, error: Option<String>, now: Duration) {
         let mut failures = self.0.lock();
         let first_at = failures.remove(&key).map_or(now, |it| it.first_at);
         if let Some(error) = error {
@@ -64,8 +72,8 @@ impl TaskFailures {
     /// Describes the first lasting failure in the regions that the store leads.
     pub(crate) fn current(&self, leads: impl Fn(GroupId) -> bool, now: Duration) -> Option<String> {
         let mut failures = self.0.lock();
-        failures.retain(|(region, ..), it| now < it.last_at + EXPIRY && leads(*region));
-        let ((region, task, _), failure) = failures
+        failures.retain(|key, it| now < it.last_at + EXPIRY && leads(key.region));
+        let (RegionStep { region, task, .. }, failure) = failures
             .iter()
             .find(|(_, it)| it.first_at + LASTING <= it.last_at)?;
         Some(format!(
@@ -91,13 +99,24 @@ impl fmt::Display for Task {
 mod tests {
     use super::*;
 
-    const KEY: (GroupId, Task, Step) = (GroupId(7), Task::JournalTrim, Step::Write);
+    const KEY: RegionStep = RegionStep {
+        region: GroupId(7),
+        task: Task::JournalTrim,
+        step: Step::Write,
+    };
 
     fn lasting() -> TaskFailures {
         let failures = TaskFailures::default();
         for now in [Duration::ZERO, LASTING] {
             assert_eq!(failures.current(|_| true, now), None);
-            failures.record((KEY.0, KEY.1, Step::Read), None, now);
+            failures.record(
+                RegionStep {
+                    step: Step::Read,
+                    ..KEY
+                },
+                None,
+                now,
+            );
             failures.record(KEY, Some("no space".to_owned()), now);
         }
         failures

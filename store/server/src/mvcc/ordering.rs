@@ -16,6 +16,7 @@ use tinykv_transaction::command::Prewrite;
 use super::MvccService;
 use super::commits::ReadKeys;
 use super::commits::{OpenCommit, OpenCommits};
+use super::timestamps::Leadership;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
@@ -119,7 +120,10 @@ impl MvccService {
     pub(crate) async fn sync_max_timestamp(&self, to: &Destination) -> Result<Term, ServeError> {
         let entry = self.check_local_leader(&to.target)?;
         let term = entry.view().term;
-        let leadership = (term, to.target.epoch.version);
+        let leadership = Leadership {
+            term,
+            version: to.target.epoch.version,
+        };
         let timestamps = &self.state.timestamps;
         let is_covered = timestamps.is_synced(to.target.region, leadership);
         if !is_covered && !planted(Mutant::EarlierReadersForgotten) {

@@ -28,8 +28,16 @@ pub(super) struct Timestamps {
     last: tokio::sync::Mutex<Allocation>,
     /// The physical time of the latest timestamp, and the monotonic time of its arrival.
     time: Mutex<Option<(u64, Duration)>>,
-    /// For each region, the term and range version for which a timestamp was obtained.
-    leaderships: DashMap<GroupId, (Term, u64)>,
+    /// For each region, the leadership for which a timestamp was obtained.
+    leaderships: DashMap<GroupId, Leadership>,
+}
+
+/// A period in which a store leads a region with an unchanged range.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leadership {
+    pub(super) term: Term,
+    /// The version in the region's epoch.
+    pub(super) version: u64,
 }
 
 #[derive(Debug, Default)]
@@ -67,11 +75,11 @@ impl Timestamps {
 
     /// Returns whether a timestamp was obtained while leading the region in this term and range
     /// version.
-    pub(super) fn is_synced(&self, region: GroupId, leadership: (Term, u64)) -> bool {
+    pub(super) fn is_synced(&self, region: GroupId, leadership: Leadership) -> bool {
         let known = self.leaderships.get(&region).map(|it| *it);
         known.is_some_and(|it| {
-            it.0 == leadership.0
-                && (it.1 == leadership.1 || planted(Mutant::MergedReadersForgotten))
+            it.term == leadership.term
+                && (it.version == leadership.version || planted(Mutant::MergedReadersForgotten))
         })
     }
 
@@ -81,11 +89,11 @@ impl Timestamps {
     pub(super) fn mark_synced(
         &self,
         region: GroupId,
-        leadership: (Term, u64),
+        leadership: Leadership,
         is_local: impl Fn(GroupId) -> bool,
     ) {
         let before = self.leaderships.insert(region, leadership);
-        if before.is_some_and(|it| it.0 == leadership.0 && it.1 < leadership.1) {
+        if before.is_some_and(|it| it.term == leadership.term && it.version < leadership.version) {
             tinykv_machine::probe::hit("timestamp_drawn_for_a_new_range");
         }
         if before.is_none() && self.leaderships.len().is_power_of_two() {
@@ -98,22 +106,29 @@ impl Timestamps {
 mod tests {
     use super::*;
 
+    fn leadership(term: u64, version: u64) -> Leadership {
+        Leadership {
+            term: Term(term),
+            version,
+        }
+    }
+
     #[test]
     fn an_election_and_a_merge_each_need_a_new_timestamp() {
         let (timestamps, region) = (Timestamps::default(), GroupId(1));
-        timestamps.mark_synced(region, (Term(2), 5), |_| true);
-        assert!(timestamps.is_synced(region, (Term(2), 5)));
-        assert!(!timestamps.is_synced(region, (Term(3), 5)));
-        assert!(!timestamps.is_synced(region, (Term(2), 6)));
+        timestamps.mark_synced(region, leadership(2, 5), |_| true);
+        assert!(timestamps.is_synced(region, leadership(2, 5)));
+        assert!(!timestamps.is_synced(region, leadership(3, 5)));
+        assert!(!timestamps.is_synced(region, leadership(2, 6)));
     }
 
     #[test]
     fn regions_that_have_left_the_store_are_forgotten() {
         let timestamps = Timestamps::default();
         for id in 1..1_000 {
-            timestamps.mark_synced(GroupId(id), (Term(1), 1), |it| it.0 == 1 || it.0 == id);
+            timestamps.mark_synced(GroupId(id), leadership(1, 1), |it| it.0 == 1 || it.0 == id);
         }
         assert!(timestamps.leaderships.len() <= 4);
-        assert!(timestamps.is_synced(GroupId(1), (Term(1), 1)));
+        assert!(timestamps.is_synced(GroupId(1), leadership(1, 1)));
     }
 }

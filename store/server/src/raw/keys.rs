@@ -292,7 +292,8 @@ fn count_get(traffic: &Traffic, space: Space, key: &Bytes, found: &TimedValue) {
 /// Returns a value's remaining time to live when it was read, in milliseconds (at least 1), or
 /// `None` if it never expires.
 pub(crate) fn time_left(
-    (value, now): (StoredValue, PlacementTime),
+    value: &StoredValue,
+    now: PlacementTime,
 ) -> Result<Option<u64>, ServeError> {
     match (value.expires_at, now) {
         (None, _) => Ok(None),

@@ -167,7 +167,9 @@ impl Call for pb::RawGetKeyTtlRequest {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
             .at_any_replica(self.context.as_ref());
         let found = calls.get(&to, self.key, Values::Omitted).await?;
-        let left = found.map(time_left).transpose()?;
+        let left = found
+            .map(|(value, now)| time_left(&value, now))
+            .transpose()?;
         Ok(pb::RawGetKeyTtlResponse {
             not_found: left.is_none(),
             ttl: left.flatten().unwrap_or(0).div_ceil(1000),

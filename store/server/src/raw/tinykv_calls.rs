@@ -170,7 +170,9 @@ impl Call for pb::RawGetExpiryRequest {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
             .at_any_replica(self.context.as_ref());
         let found = calls.get(&to, self.key, Values::Omitted).await?;
-        let left = found.map(time_left).transpose()?;
+        let left = found
+            .map(|(value, now)| time_left(&value, now))
+            .transpose()?;
         Ok(pb::RawGetExpiryResponse {
             not_found: left.is_none(),
             ttl_ms: left.flatten(),

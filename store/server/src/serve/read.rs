@@ -105,6 +105,13 @@ impl RegionSnapshot {
     }
 }
 
+/// The resources that one attempt of a read holds until its work ends.
+struct ReadResources {
+    memory: CallMemory,
+    /// The place in a lane, if the read had to queue.
+    slot: Option<Arc<Slot>>,
+}
+
 impl Calls {
     /// Reads a region as its leader, or as a follower if the target allows that. `inside` checks that
     /// the keys are in the region, `work` performs the read, and `count` records the result in the
@@ -168,14 +175,12 @@ impl Calls {
             let now = advanced_to
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
+            let resources = ReadResources {
+                memory,
+                slot: slot.clone(),
+            };
             let (answer, refused) = self
-                .read_snapshot(
-                    first,
-                    (granted, now),
-                    (memory, slot.clone()),
-                    deadline,
-                    work,
-                )
+                .read_snapshot(first, granted, now, resources, deadline, work)
                 .await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
@@ -326,11 +331,13 @@ impl Calls {
     async fn read_snapshot(
         &self,
         first: FirstAttempt,
-        (granted, now): (RegionSnapshot, PlacementTime),
-        (memory, slot): (CallMemory, Option<Arc<Slot>>),
+        granted: RegionSnapshot,
+        now: PlacementTime,
+        resources: ReadResources,
         deadline: Duration,
         work: &mut dyn Work,
     ) -> (Result<(), ViewError>, usize) {
+        let ReadResources { memory, slot } = resources;
         if first == FirstAttempt::Memory {
             match work.run(&granted.view(now, ReadTier::Memory, &memory)) {
                 Err(ViewError::NotCached) => {}

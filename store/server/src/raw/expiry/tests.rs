@@ -51,7 +51,7 @@ impl Store {
     }
 
     /// The record of a region, as its peer applied it.
-    fn set_time(&self, group: u64, (start, end): (&'static str, &'static str), time_ms: u64) {
+    fn set_time(&self, group: u64, start: &'static str, end: &'static str, time_ms: u64) {
         let region = Region {
             id: GroupId(group),
             start: Bytes::from_static(start.as_bytes()),
@@ -97,8 +97,8 @@ fn filled() -> Store {
         (key("c"), value(None)),
         (key("x"), value(Some(100))),
     ]);
-    store.set_time(1, ("", "m"), 0);
-    store.set_time(2, ("m", ""), 99);
+    store.set_time(1, "", "m", 0);
+    store.set_time(2, "m", "", 99);
     store.lsm.flush().expect("flushed");
     store
 }
@@ -109,7 +109,7 @@ fn compaction_drops_values_expired_by_the_flushed_region_time() {
     store.compact();
     assert_eq!(store.there(&ALL), ALL, "nothing has expired");
 
-    store.set_time(1, ("", "m"), 200);
+    store.set_time(1, "", "m", 200);
     store.compact();
     // After a crash now the log is applied from an earlier time on, and may read `a`.
     assert_eq!(store.there(&ALL), ALL, "the time is not flushed");
@@ -125,7 +125,7 @@ fn compaction_drops_values_expired_by_the_flushed_region_time() {
 #[test]
 fn compaction_keeps_a_live_value_that_replaced_an_expired_value() {
     let store = filled();
-    store.set_time(1, ("", "m"), 200);
+    store.set_time(1, "", "m", 200);
     store.put(&[(key("a"), value(Some(201)))]);
     store.lsm.flush().expect("flushed");
     store.compact();
@@ -135,8 +135,8 @@ fn compaction_keeps_a_live_value_that_replaced_an_expired_value() {
 #[test]
 fn compaction_keeps_internal_records_and_keys_outside_regions() {
     let store = filled();
-    store.set_time(1, ("", "b"), 1_000);
-    store.set_time(2, ("m", ""), 1_000);
+    store.set_time(1, "", "b", 1_000);
+    store.set_time(2, "m", "", 1_000);
     store.lsm.flush().expect("flushed");
     store.compact();
     // `b` lies in no region, as while a snapshot of it is awaited.

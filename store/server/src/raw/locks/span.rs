@@ -20,7 +20,8 @@ impl Participants {
     pub(super) async fn finish_span(
         &self,
         owner: &Owner,
-        (first, last): (&Bytes, &Bytes),
+        first: &Bytes,
+        last: &Bytes,
     ) -> Result<(), RegionError> {
         let mut next = Some(first.clone());
         while let Some(from) = next.filter(|from| from <= last) {

@@ -164,11 +164,13 @@ async fn end(context: &StoreContext, owner: Owner, remains: TransactionLocks) ->
         adds_data: false,
         platform,
     };
-    let key = (remains.region, Task::LockSweep, Step::Write);
+    let region = remains.region;
     let error = resolve(&participants, &owner, remains).await.err();
     record(
         context,
-        key,
+        region,
+        Task::LockSweep,
+        Step::Write,
         error.map(|it| ServeError::Region(it).summary().to_owned()),
     );
     owner
@@ -186,11 +188,11 @@ async fn resolve(
         let status = participants.decide(owner, Decision::Ask).await?;
         return participants.finish(owner, status, &locked).await;
     };
-    if let Some(span) = record.span() {
+    if let Some((first, last)) = record.span() {
         participants
             .finish(owner, Status::Committed, &locked)
             .await?;
-        participants.finish_span(owner, span).await?;
+        participants.finish_span(owner, first, last).await?;
         return participants.decide(owner, Decision::Forget).await.map(drop);
     }
     // The local keys form separate groups, so they do not wait for an earlier region that is down.
