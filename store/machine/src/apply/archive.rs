@@ -41,7 +41,7 @@ pub(super) fn check(region: &Region, command: &ArchiveCommand) -> Result<(), Ref
             })
         }
     };
-    is_inside.then_some(()).ok_or(Refusal::Malformed {
+    is_inside.ok_or(Refusal::Malformed {
         problem: "an archive's command has keys of another region",
     })
 }

@@ -4,7 +4,6 @@
 //! that the next attempt cannot read from the record, the archive and the regions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,7 +67,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Coordinates until the future is dropped, which is safe at any point.
-    pub fn run(self) -> BoxFuture<'a, Infallible> {
+    pub fn run(self) -> BoxFuture<'a, !> {
         Box::pin(async move {
             loop {
                 if let Err(error) = self.attempt().await {

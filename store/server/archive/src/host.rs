@@ -68,8 +68,8 @@ impl Timing {
     pub const STANDARD: Timing = Timing {
         cut: Duration::from_secs(1),
         batch: Duration::from_secs(5),
-        idle_batch: Duration::from_secs(60),
-        base: Duration::from_secs(24 * 3600),
+        idle_batch: Duration::from_mins(1),
+        base: Duration::from_hours(24),
         pause_divisor: 100,
     };
 }

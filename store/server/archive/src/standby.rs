@@ -232,9 +232,7 @@ impl Standby<'_> {
             }
             None => record.batch == 0 || archive.has_batch(record.batch).await?,
         };
-        is_current
-            .then_some(())
-            .ok_or_else(|| gap(ARCHIVE_HAS_GONE_BACK))
+        is_current.ok_or_else(|| gap(ARCHIVE_HAS_GONE_BACK))
     }
 
     /// Fails if another standby was promoted by force, which leaves a fence but no closing batch.

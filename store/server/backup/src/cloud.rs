@@ -88,7 +88,7 @@ fn build(scheme: &str, url: &str, variables: &Variables) -> Result<Arc<dyn Objec
     // Plain HTTP is used only for an endpoint that is given with `http://`.
     let client = ClientOptions::new()
         .with_allow_http(true)
-        .with_timeout(Duration::from_secs(120));
+        .with_timeout(Duration::from_mins(2));
     let retry = RetryConfig {
         max_retries: 6,
         retry_timeout: Duration::from_secs(20),

@@ -39,7 +39,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// Timeout for processing one region or file. A dead store is detected sooner, through its
 /// connection.
-const CALL_TIME_MAX: Duration = Duration::from_secs(600);
+const CALL_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// Maximum number of keys per split request, as limited by the placement driver.
 const SPLIT_KEYS_MAX: usize = 64;

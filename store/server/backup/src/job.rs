@@ -9,7 +9,6 @@ mod exports;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -313,7 +312,7 @@ impl Job {
             .collect())
     }
 
-    async fn save_regularly(&self) -> Infallible {
+    async fn save_regularly(&self) -> ! {
         loop {
             self.host.sleep(SAVE_INTERVAL).await;
             tokio::join!(self.set_gc_hold(HOLD_TTL_S), self.save());

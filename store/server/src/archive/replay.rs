@@ -139,10 +139,8 @@ impl ArchiveService {
             };
             proposals.push(async move {
                 let is_applied = self.propose(&receiver.led, series, action).await;
-                receiver.outcome = is_applied.and_then(|it| {
-                    it.then_some(())
-                        .ok_or_else(|| busy("another call is replaying"))
-                });
+                receiver.outcome =
+                    is_applied.and_then(|it| it.ok_or_else(|| busy("another call is replaying")));
             });
         }
         join_all(proposals).await;

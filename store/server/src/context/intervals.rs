@@ -38,7 +38,7 @@ impl Default for Intervals {
             down_after: Duration::from_secs(10),
             order_time_max: Duration::from_secs(10),
             orphan_search: Duration::from_secs(10),
-            leaderless: Duration::from_secs(60),
+            leaderless: Duration::from_mins(1),
             raw_lock_ttl: Duration::from_secs(2),
             gc: Duration::from_secs(10),
             fence: Duration::from_secs(1),

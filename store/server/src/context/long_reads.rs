@@ -14,7 +14,7 @@ use tinykv_transaction::Timestamp;
 const AGE_MS_MIN: u64 = 60_000;
 
 /// A timestamp stays protected for one to two of these periods after its last read.
-const PERIOD: Duration = Duration::from_secs(300);
+const PERIOD: Duration = Duration::from_mins(5);
 
 /// The oldest read timestamps of the current and the previous period.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use tinykv_raft::GroupId;
 /// The time for which a step must have failed before it is reported.
 const LASTING: Duration = Duration::from_secs(5);
 /// The time after which a failure without another attempt is forgotten.
-const EXPIRY: Duration = Duration::from_secs(60);
+const EXPIRY: Duration = Duration::from_mins(1);
 
 /// A task that a region's leader runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -23,7 +23,7 @@ use record::Record;
 /// Interval at which the position of a pass is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Longest sleep of a task that waits for its next pass, since the wall clock may jump.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
+pub(super) const WAIT_MAX: Duration = Duration::from_mins(10);
 
 /// The frequency and the pace of a search for damage.
 #[derive(Clone, Copy, Debug)]

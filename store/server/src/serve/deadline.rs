@@ -9,7 +9,7 @@ use tonic::metadata::MetadataMap;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Maximum timeout, regardless of what the client specifies.
-const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 /// Maximum time for which a call waits in a queue. It bounds the backlog after an overload.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);

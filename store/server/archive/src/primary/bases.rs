@@ -1,7 +1,6 @@
 //! Writes a base whenever one is due, and removes what is older than the archive keeps.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use parking_lot::Mutex;
 use tinykv_backup::Error;
@@ -27,7 +26,7 @@ const SEGMENTS_PER_SAVE_INTERVAL: usize = 20_000;
 const CHECKS_PER_LISTING: usize = 720;
 
 impl Primary<'_> {
-    pub(super) async fn keep_bases(&self) -> Infallible {
+    pub(super) async fn keep_bases(&self) -> ! {
         self.await_batch(|it| it.number > 0).await;
         loop {
             match self.review().await {

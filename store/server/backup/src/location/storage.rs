@@ -23,7 +23,7 @@ use crate::error::{Error, root_cause};
 pub const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The time limit of a request to a directory. A bucket's client has the same.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
+const REQUEST_TIME_MAX: Duration = Duration::from_mins(2);
 
 /// Maximum number of running requests to one directory. Further ones wait.
 const DIRECTORY_REQUESTS_MAX: usize = 32;

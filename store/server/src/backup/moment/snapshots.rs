@@ -15,7 +15,7 @@ use crate::serve::ServeError;
 use crate::serve::routing::Target;
 
 /// Time for which a moment is kept after its last step.
-const SNAPSHOT_TTL: Duration = Duration::from_secs(60);
+const SNAPSHOT_TTL: Duration = Duration::from_mins(1);
 
 /// A further moment is refused as busy.
 const MOMENTS_MAX: usize = 8;

@@ -35,7 +35,7 @@ fn the_copy_and_the_fence_survive_a_power_loss() {
     assert!(file.raise_generation(2) && !file.raise_generation(2));
     file.on_response(&response(50_000, Some(1)));
     file.save().expect("written");
-    env.advance(Duration::from_secs(60));
+    env.advance(Duration::from_mins(1));
     assert_eq!(file.report().timestamp_bound_ms, 110_000);
 
     env.crash(CrashMode::DropUnsynced);
@@ -56,7 +56,7 @@ fn only_a_change_or_a_failed_write_causes_a_write() {
     env.set_capacity(None);
     assert!(file.on_response(&response(50_000, None)));
     file.save().expect("written");
-    env.advance(Duration::from_secs(60));
+    env.advance(Duration::from_mins(1));
     assert!(!file.on_response(&response(112_000, None)));
     assert!(file.on_response(&response(120_000, None)), "a jump");
 }

@@ -27,7 +27,7 @@ const ATTEMPT_DELAYS: [Duration; 3] = [
     Duration::from_secs(10),
 ];
 /// Interval between checks of a region whose replicas differ.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+const RECHECK_INTERVAL: Duration = Duration::from_mins(5);
 
 /// Runs the passes until the store stops.
 pub(crate) async fn run(checker: Checker, schedule: Schedule) {

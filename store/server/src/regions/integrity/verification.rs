@@ -13,7 +13,7 @@ use super::{Schedule, WAIT_MAX, pause, repair, wall_ms};
 use crate::regions::RegionsContext;
 
 /// The delay of a store's very first pass.
-const FIRST_DELAY: Duration = Duration::from_secs(600);
+const FIRST_DELAY: Duration = Duration::from_mins(10);
 /// The delay before a failed step is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 

@@ -12,7 +12,7 @@ const SAMPLES_MAX: usize = 256;
 const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Age at which a sample is ignored.
-const AGE_MAX: Duration = Duration::from_secs(60);
+const AGE_MAX: Duration = Duration::from_mins(1);
 
 /// Number of leading bytes that are kept of each key.
 const KEY_BYTES_MAX: usize = 128;

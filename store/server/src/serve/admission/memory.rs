@@ -44,9 +44,7 @@ impl CallMemory {
         if bytes > capacity {
             return Err(RequestError::ExceedsMemory(capacity).into());
         }
-        self.grow_to(bytes)
-            .then_some(())
-            .ok_or(Overload::Memory.into())
+        self.grow_to(bytes).ok_or(Overload::Memory.into())
     }
 }
 

@@ -1,7 +1,5 @@
 //! [Purges](tinykv_types::purge) the expired fields of hashes.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use tinykv_command::Operation;
 use tinykv_command::effects::PageId;
@@ -49,7 +47,7 @@ pub(super) async fn purge(
             let (key, seed) = (key.clone(), platform.env().random_u64());
             let step = read_region(context, Task::FieldPurge, region, move |lsm, _| {
                 let snapshot = &lsm.snapshot();
-                Ok::<_, Infallible>(purge::step(
+                Ok::<_, !>(purge::step(
                     &mut Records { snapshot, time },
                     &key,
                     time,
