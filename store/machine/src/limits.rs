@@ -242,11 +242,15 @@ pub fn check_ttl_ms(ms: u64) -> Result<u64, RequestError> {
 }
 
 /// Returns one time to live per pair of a batch, in milliseconds. `ttls` is empty, or holds one
-/// entry for all pairs, or one per pair. `legacy` is the older field for all pairs, used when
+/// entry for all pairs, or one per pair. `shared_ttl` is the deprecated field for all pairs, used when
 /// `ttls` is empty.
-pub fn batch_ttls_ms(ttls: &[u64], legacy: u64, pairs: usize) -> Result<Vec<u64>, RequestError> {
+pub fn batch_ttls_ms(
+    ttls: &[u64],
+    shared_ttl: u64,
+    pairs: usize,
+) -> Result<Vec<u64>, RequestError> {
     match ttls {
-        [] => Ok(vec![ttl_ms(legacy)?; pairs]),
+        [] => Ok(vec![ttl_ms(shared_ttl)?; pairs]),
         [one] => Ok(vec![ttl_ms(*one)?; pairs]),
         each if each.len() == pairs => each.iter().map(|&seconds| ttl_ms(seconds)).collect(),
         _ => Err(RequestError::TtlCount {

@@ -98,16 +98,16 @@ impl Admission {
     pub(super) async fn admit_command(
         &self,
         bytes: usize,
-        is_disk_full: bool,
+        is_disk_low: bool,
         clock: impl Fn() -> Duration,
         deadline: Duration,
         sleep: Sleep<'_>,
     ) -> Result<Reservation, Overload> {
         let mut now = clock();
         let (arrival, mut uncounted) = (now, Some(bytes));
-        while let pressure = self.pressure(is_disk_full)
+        while let pressure = self.pressure(is_disk_low)
             && pressure.fraction > 0.0
-            && (pressure.cause == PressureCause::Memtables || !is_disk_full)
+            && (pressure.cause == PressureCause::Memtables || !is_disk_low)
         {
             let start_by = latest_start(arrival, deadline);
             let delay = self
@@ -137,10 +137,10 @@ impl Admission {
 
     /// Returns the engine's pressure, or that of pinned files if it is higher. Those are the debt of
     /// compactions that cannot free their inputs yet.
-    fn pressure(&self, is_disk_full: bool) -> Pressure {
+    fn pressure(&self, is_disk_low: bool) -> Pressure {
         let engine = self.lsm.pressure();
         let fraction = f64::from(self.pinned_percent.load(Ordering::Relaxed)) / 100.0;
-        if is_disk_full || fraction <= engine.fraction {
+        if is_disk_low || fraction <= engine.fraction {
             return engine;
         }
         Pressure {

@@ -82,8 +82,8 @@ impl Calls {
     ) -> Result<Reply, ServeError> {
         let operation = &command.operation;
         let entry = self.check_local_leader(target)?;
-        let is_disk_full = self.shared.platform.disk_is_low();
-        let copies = self.check_room(target, operation, is_disk_full)?;
+        let is_disk_low = self.shared.platform.disk_is_low();
+        let copies = self.check_room(target, operation, is_disk_low)?;
         let keys = load::keys_written(operation);
         let spans = if entry.traffic().is_watched() {
             load::spans_written(operation)
@@ -101,7 +101,7 @@ impl Calls {
         let permit = self
             .shared
             .admission
-            .admit_command(len + applied, is_disk_full, clock, deadline, &sleep)
+            .admit_command(len + applied, is_disk_low, clock, deadline, &sleep)
             .await?;
         if self.shared.pauses.blocks(operation, clock) {
             Box::pin(
