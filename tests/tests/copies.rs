@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tinykv_harness::{Cluster, Node, http};
 use tokio::time::timeout;
 
@@ -112,7 +113,7 @@ fn a_store_exits_when_a_later_copy_of_its_directory_is_admitted() {
     let mut site = site();
     // A copy of a running store would lack what the store acknowledges afterwards.
     site.0
-        .signal(Node::Store(0), libc::SIGSTOP)
+        .signal(Node::Store(0), Signal::SIGSTOP)
         .expect("paused");
     site.copy(0, 3);
     site.come_back(3);
@@ -123,7 +124,7 @@ fn a_store_exits_when_a_later_copy_of_its_directory_is_admitted() {
         site.0.kill(peer).expect("killed");
     }
     site.0
-        .signal(Node::Store(0), libc::SIGCONT)
+        .signal(Node::Store(0), Signal::SIGCONT)
         .expect("resumed");
     site.assert_ends(0);
     for peer in peers {

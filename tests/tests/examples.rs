@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tinykv_client::{Options, RawClient};
 use tinykv_env::Prng;
 use tinykv_harness::operator::split;
@@ -104,12 +106,9 @@ impl Process {
         Ok(())
     }
 
-    fn signal(&self, signal: i32) {
-        // SAFETY: the call takes no pointers, and the child has not been reaped.
-        assert_eq!(
-            unsafe { libc::kill(self.child.id().expect("it runs") as i32, signal) },
-            0
-        );
+    fn signal(&self, signal: Signal) {
+        let id = self.child.id().expect("it runs").cast_signed();
+        kill(Pid::from_raw(id), signal).expect("a process of the test");
     }
 }
 
@@ -127,14 +126,14 @@ fn the_job_queue_bills_each_job_once() {
             leader.expect("billed").await?;
             // A paused leader later continues with an outdated total.
             leader.signal(if round == 1 {
-                libc::SIGKILL
+                Signal::SIGKILL
             } else {
-                libc::SIGSTOP
+                Signal::SIGSTOP
             });
             paused.push(leader);
             queue.kill_and_restart(round).await?;
         }
-        paused.iter().for_each(|it| it.signal(libc::SIGCONT));
+        paused.iter().for_each(|it| it.signal(Signal::SIGCONT));
         let mut polls = tokio::time::interval(Duration::from_millis(100));
         while queue.client.count_prefix("queue/waiting/").await? > 0 {
             polls.tick().await;

@@ -10,6 +10,8 @@ use std::fs::File;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tinykv_harness::health::wait_until_replicated;
 use tinykv_harness::scenario::{Descriptors, DescriptorsReport, descriptors};
 use tinykv_harness::{Placements, free_ports};
@@ -87,8 +89,8 @@ struct Playground(Child);
 impl Playground {
     fn stop(&mut self) -> Option<i32> {
         if let Ok(None) = self.0.try_wait() {
-            // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-            unsafe { libc::kill(self.0.id() as libc::pid_t, libc::SIGTERM) };
+            // This also runs in `drop`, which cannot report an error.
+            let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
         }
         self.0.wait().ok()?.code()
     }

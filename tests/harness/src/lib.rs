@@ -25,6 +25,7 @@ pub mod load;
 pub mod manifests;
 pub mod minio;
 pub mod network;
+mod open_files;
 pub mod operator;
 pub mod packages;
 mod pause;
@@ -47,6 +48,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tinykv_client::Credentials;
 
 pub use console::shows_started_cluster;
@@ -373,16 +376,13 @@ impl Cluster {
     ///
     /// # Errors
     /// The process is not running, or the signal cannot be sent.
-    pub fn signal(&mut self, node: Node, signal: i32) -> io::Result<()> {
+    pub fn signal(&mut self, node: Node, signal: Signal) -> io::Result<()> {
         let child = self.process(node).child.as_ref();
         let id = child
             .ok_or_else(|| io::Error::other("the process does not run"))?
             .id();
-        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        match unsafe { libc::kill(id as libc::pid_t, signal) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        // The child has not been reaped, so its id cannot refer to another process.
+        Ok(kill(Pid::from_raw(id.cast_signed()), signal)?)
     }
 
     /// Returns the exit status of a process if it has exited on its own, and marks it as not

@@ -47,6 +47,8 @@ pub use upgrade::{UpgradeReport, upgrade};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
+
 use super::health::wait_until_replicated;
 use super::{Cluster, Node};
 
@@ -99,7 +101,7 @@ pub async fn wait(
 /// # Errors
 /// The process fails or does not exit.
 pub async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
-    let stop = cluster.signal(node, libc::SIGTERM);
+    let stop = cluster.signal(node, Signal::SIGTERM);
     stop.map_err(|error| error.to_string())?;
     let ended = tokio::time::timeout(STOP_TIMEOUT, cluster.wait_for_exit(node)).await;
     let ended = ended.map_err(|_| format!("it did not stop within {STOP_TIMEOUT:?}"))?;

@@ -2,10 +2,17 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::signal::Signal;
+
+/// The flag for a new time namespace, which `nix` does not name.
+const CLONE_NEWTIME: CloneFlags = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
 
 /// The environment of a process. By default, it inherits the caller's.
 #[derive(Clone, Debug, Default)]
@@ -70,10 +77,7 @@ impl Site {
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         let namespace = self.namespace.as_ref().map(File::open).transpose()?;
         let offsets = self.clock_ahead.map(offsets);
-        let open_files = self.open_files_max.map(|(soft, hard)| libc::rlimit {
-            rlim_cur: soft,
-            rlim_max: hard,
-        });
+        let open_files = self.open_files_max;
         let control_group = self.control_group.as_ref();
         let control_group = control_group
             .map(|path| File::options().write(true).open(path))
@@ -82,23 +86,20 @@ impl Site {
         // allocated before the fork.
         unsafe {
             command.pre_exec(move || {
-                succeeded(libc::prctl(
-                    libc::PR_SET_PDEATHSIG,
-                    libc::SIGKILL as libc::c_ulong,
-                ))?;
+                set_pdeathsig(Signal::SIGKILL)?;
                 if let Some(mut group) = control_group.as_ref() {
                     // `0` refers to the writing process.
                     group.write_all(b"0")?;
                 }
-                if let Some(limit) = &open_files {
-                    succeeded(libc::setrlimit(libc::RLIMIT_NOFILE, limit))?;
+                if let Some((soft, hard)) = open_files {
+                    setrlimit(Resource::RLIMIT_NOFILE, soft, hard)?;
                 }
                 if let Some(namespace) = &namespace {
-                    succeeded(libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET))?;
+                    setns(namespace, CloneFlags::CLONE_NEWNET)?;
                 }
                 if let Some(offsets) = &offsets {
                     // The namespace is entered by the exec that follows (Linux 6.3 and later).
-                    succeeded(libc::unshare(libc::CLONE_NEWTIME))?;
+                    unshare(CLONE_NEWTIME)?;
                     File::options()
                         .write(true)
                         .open("/proc/self/timens_offsets")?
@@ -113,11 +114,4 @@ impl Site {
 
 fn offsets(seconds: u64) -> String {
     format!("monotonic {seconds} 0\nboottime {seconds} 0\n")
-}
-
-pub(crate) fn succeeded(code: libc::c_int) -> io::Result<()> {
-    match code {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
 }

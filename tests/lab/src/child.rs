@@ -3,6 +3,8 @@
 use std::io::{self, BufReader};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 use tinykv_harness::Site;
 
@@ -33,9 +35,9 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        unsafe { libc::kill(self.0.id() as libc::pid_t, libc::SIGTERM) };
-        // `drop` cannot report an error, and the exit status is that of the signal.
+        // The child has not been reaped, so its id cannot refer to another process. `drop` cannot
+        // report an error, and the exit status is that of the signal.
+        let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
         let _ = self.0.wait();
     }
 }

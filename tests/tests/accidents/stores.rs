@@ -1,5 +1,6 @@
 //! Stores that are silent or replaced while their regions change (D9, M10).
 
+use nix::sys::signal::Signal;
 use tinykv_harness::operator;
 
 use super::*;
@@ -13,7 +14,7 @@ fn a_lower_replica_count_leaves_every_region_a_running_majority() {
     site.0.start_stores(3);
     within_limit(operator::split(&site.0.placements(), &keys, PATIENCE));
     site.0
-        .signal(Node::Store(2), libc::SIGSTOP)
+        .signal(Node::Store(2), Signal::SIGSTOP)
         .expect("paused");
     site.run("config set replica_count 1");
     site.until_reported("disconnected");

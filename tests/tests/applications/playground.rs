@@ -8,6 +8,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tinykv_client::testing::{Playground, PlaygroundError, PlaygroundOptions};
 use tinykv_harness::free_ports;
@@ -75,8 +77,7 @@ fn a_playground_leaves_nothing_behind_even_if_its_test_is_killed() -> Outcome {
         )
     };
     assert_eq!(users(), (2, 1));
-    // SAFETY: the call takes no pointers, and the child has not been reaped.
-    unsafe { libc::killpg(victim.id().cast_signed(), libc::SIGKILL) };
+    killpg(Pid::from_raw(victim.id().cast_signed()), Signal::SIGKILL)?;
     victim.wait()?;
     crate::within_limit(async {
         let mut look = tokio::time::interval(Duration::from_millis(20));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tinykv_client::{Credentials, Options, RawClient};
 use tinykv_harness::resp::Connection;
@@ -17,13 +18,13 @@ const DEGRADED: &str = "all keys are served, but 6 of 6 regions are degraded";
 const UNAVAILABLE: &str = "no keys are served: 6 of 6 regions are unavailable";
 
 /// Successive outages: a signal, the stores that get it, the regions' health and the verdict.
-const OUTAGES: [(i32, &[usize], &str, &str); 6] = [
-    (libc::SIGSTOP, &[2], "degraded", DEGRADED),
-    (libc::SIGSTOP, &[1], "unavailable", UNAVAILABLE),
-    (libc::SIGCONT, &[1, 2], "healthy", SERVED),
-    (libc::SIGKILL, &[2], "degraded", DEGRADED),
-    (libc::SIGKILL, &[1], "unavailable", UNAVAILABLE),
-    (libc::SIGKILL, &[0], "unavailable", UNAVAILABLE),
+const OUTAGES: [(Signal, &[usize], &str, &str); 6] = [
+    (Signal::SIGSTOP, &[2], "degraded", DEGRADED),
+    (Signal::SIGSTOP, &[1], "unavailable", UNAVAILABLE),
+    (Signal::SIGCONT, &[1, 2], "healthy", SERVED),
+    (Signal::SIGKILL, &[2], "degraded", DEGRADED),
+    (Signal::SIGKILL, &[1], "unavailable", UNAVAILABLE),
+    (Signal::SIGKILL, &[0], "unavailable", UNAVAILABLE),
 ];
 
 #[tokio::test]
@@ -80,7 +81,7 @@ async fn all_reports_agree_in_each_outage_of_stores() {
         }
         if health == "degraded" {
             // The region's leader is lost in the first outage, and survives the second.
-            let leader = cluster.address(Node::Store(usize::from(signal == libc::SIGSTOP)));
+            let leader = cluster.address(Node::Store(usize::from(signal == Signal::SIGSTOP)));
             let line = format!("region transfer-leader key --to {leader} --wait");
             println!("{}", printed(&cluster, &line).await);
         }

@@ -15,6 +15,8 @@
 use std::fmt::Write;
 use std::process::Stdio;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 use tinykv_harness::{Cluster, Node};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -113,7 +115,11 @@ async fn command_output_matches_the_transcript() {
 }
 
 fn signal_stores(cluster: &mut tinykv_harness::Cluster, pauses: bool) {
-    let signal = if pauses { libc::SIGSTOP } else { libc::SIGCONT };
+    let signal = if pauses {
+        Signal::SIGSTOP
+    } else {
+        Signal::SIGCONT
+    };
     for node in cluster.nodes() {
         if matches!(node, Node::Store(_)) && cluster.process_id(node).is_some() {
             cluster.signal(node, signal).expect("a process of the test");
@@ -196,13 +202,8 @@ async fn run(cluster: &Cluster, line: &str, sign: &str) -> String {
             () = read => {}
             () = until("writes for a watcher", async || !succeeds(cluster, "put watched value").await) => {}
         }
-        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        unsafe {
-            libc::kill(
-                child.id().expect("not waited for").cast_signed(),
-                libc::SIGTERM,
-            )
-        };
+        let id = child.id().expect("not waited for").cast_signed();
+        kill(Pid::from_raw(id), Signal::SIGTERM).expect("a process of the test");
         child.wait().await.expect("it ends");
     } else {
         let output = command.output().await.expect("it runs");

@@ -2,6 +2,9 @@
 
 use std::process::Stdio;
 
+use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::signal::{SigHandler, Signal, kill, signal};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tinykv_harness::{Cluster, Node};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
@@ -41,14 +44,13 @@ impl Running {
         serde_json::from_str(&next(&mut self.printed).await).expect("JSON")
     }
 
-    fn signal(&self, signal: i32) {
+    fn signal(&self, signal: Signal) {
         let id = self.child.id().expect("not waited for").cast_signed();
-        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        unsafe { libc::kill(id, signal) };
+        kill(Pid::from_raw(id), signal).expect("a process of the test");
     }
 
     async fn interrupt(mut self) {
-        self.signal(libc::SIGINT);
+        self.signal(Signal::SIGINT);
         succeeds(&mut self.child).await;
     }
 }
@@ -268,16 +270,16 @@ async fn a_hang_up_ends_a_watch_unless_it_is_ignored() {
         // SAFETY: `signal` may be called between fork and exec.
         unsafe {
             command.pre_exec(move || {
-                libc::signal(libc::SIGHUP, disposition);
+                signal(Signal::SIGHUP, disposition)?;
                 Ok(())
             })
         };
         let watch = Running::spawn(command).await;
-        watch.signal(libc::SIGHUP);
+        watch.signal(Signal::SIGHUP);
         watch
     };
-    succeeds(&mut hang_up(libc::SIG_DFL).await.child).await;
-    let mut watch = hang_up(libc::SIG_IGN).await;
+    succeeds(&mut hang_up(SigHandler::SigDfl).await.child).await;
+    let mut watch = hang_up(SigHandler::SigIgn).await;
     cluster.json("put k1 v");
     assert_eq!(watch.event().await["key"], "k1");
 }
@@ -294,15 +296,11 @@ async fn a_torn_write_costs_no_event_of_an_appended_file() {
         command
             .stdout(file.expect("the file"))
             .stderr(Stdio::null());
-        let limit = libc::rlimit {
-            rlim_cur: bytes_max,
-            rlim_max: bytes_max,
-        };
-        // SAFETY: both are plain system calls, and the limit outlives them.
+        // SAFETY: both are plain system calls, and no handler is installed.
         unsafe {
             command.pre_exec(move || {
-                libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
-                libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit);
+                signal(Signal::SIGXFSZ, SigHandler::SigIgn)?;
+                setrlimit(Resource::RLIMIT_FSIZE, bytes_max, bytes_max)?;
                 Ok(())
             })
         };

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tinykv_harness::health::wait_until_healthy;
 use tinykv_harness::resp::{Answer, Connection};
 use tinykv_harness::scenario::Application::{Bullmq, Ioredis, Php, RedisPy, Ruby, RubyCluster};
@@ -158,7 +159,7 @@ fn discovery_ports_and_a_stopping_store_redirect_cluster_clients() {
     );
 
     cluster
-        .signal(Node::Store(old), libc::SIGTERM)
+        .signal(Node::Store(old), Signal::SIGTERM)
         .expect("it runs");
     // `TOUCH` is queued, so no reply waits for a region that is changing its leader.
     let last_reply = |call: &mut dyn FnMut(&str) -> String| loop {

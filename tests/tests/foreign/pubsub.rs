@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tinykv_harness::health::{wait_until_healthy, wait_until_replicated};
 use tinykv_harness::resp::{Answer, Connection, command};
 use tinykv_harness::{Cluster, Node, ProcessConfig, free_ports, http, scenario};
@@ -81,7 +82,7 @@ fn a_paused_store_is_skipped_and_a_gap_closes_its_subscribers() {
         [1, 2].map(|store| subscribe(&cluster, store, "subscribe news"));
     let (mut publisher, mut bystander) = (connect(&cluster, 0), connect(&cluster, 2));
     cluster
-        .signal(Node::Store(2), libc::SIGSTOP)
+        .signal(Node::Store(2), Signal::SIGSTOP)
         .expect("it runs");
     until_metric(&cluster, 0, "tinykv_pubsub_published_total 0");
     assert_eq!(call(&mut publisher, "publish other 0"), Answer::Integer(0));
@@ -95,7 +96,7 @@ fn a_paused_store_is_skipped_and_a_gap_closes_its_subscribers() {
     }
 
     cluster
-        .signal(Node::Store(2), libc::SIGCONT)
+        .signal(Node::Store(2), Signal::SIGCONT)
         .expect("it runs");
     assert_eq!(count_until_closed(&mut paused), 0);
     until_metric(

@@ -5,6 +5,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tikv_client::{
     BoundRange, CheckLevel, ColumnFamily, Config, Error, RawClient, TransactionClient,
     TransactionOptions,
@@ -155,7 +156,7 @@ async fn writes_without_majority(cluster: &mut Cluster, round: u32) -> Result<[S
         }
     };
     let atomic = raw.with_atomic_for_cas();
-    signal(cluster, libc::SIGSTOP);
+    signal(cluster, Signal::SIGSTOP);
     let (put, swap, one_phase, asynchronous, second_phase) = tokio::join!(
         raw.put(name("put"), "v"),
         atomic.compare_and_swap(name("swap"), None, "v"),
@@ -163,7 +164,7 @@ async fn writes_without_majority(cluster: &mut Cluster, round: u32) -> Result<[S
         asynchronous.commit(),
         store.kv_commit(commit(at, 2_000)),
     );
-    signal(cluster, libc::SIGCONT);
+    signal(cluster, Signal::SIGCONT);
     abandon::commit(cluster, start, at, abandon::PRIMARY).await;
     let second_phase = second_phase.map(|answer| answer.into_inner().error);
     Ok([

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tinykv_env::Prng;
 use tinykv_harness::Cluster;
 use tinykv_harness::resp::{Answer, Connection, command};
@@ -88,11 +90,8 @@ impl Process {
 
     /// Like [`Process::complete`], with another exit code.
     pub(super) fn complete_with(mut self, code: i32, warning: &str) {
-        // SAFETY: the id is that of a child that has not been waited for.
-        assert_eq!(
-            unsafe { libc::kill(self.child.id().cast_signed(), libc::SIGINT) },
-            0
-        );
+        let process = Pid::from_raw(self.child.id().cast_signed());
+        kill(process, Signal::SIGINT).expect("a process of the test");
         self.wait_for("complete");
         self.assert_exit(code, warning);
     }

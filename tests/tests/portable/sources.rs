@@ -1,5 +1,6 @@
 //! Moves from a current Redis, and from servers with the settings that affect a client or a replica.
 
+use nix::sys::signal::Signal;
 use tinykv_env::Prng;
 use tinykv_harness::resp::{Answer, Connection};
 use tinykv_harness::{Cluster, Node, free_ports, pause_between_polls};
@@ -163,7 +164,7 @@ fn a_move_outlasts_timeouts_long_scripts_and_full_memory() {
 
     // The importer waits for the store, until Redis has closed two idle connections one after the other.
     cluster
-        .signal(Node::Store(0), libc::SIGSTOP)
+        .signal(Node::Store(0), Signal::SIGSTOP)
         .expect("it runs");
     run(
         &mut redis,
@@ -179,7 +180,7 @@ fn a_move_outlasts_timeouts_long_scripts_and_full_memory() {
     let mut redis = Connection::open(&address).expect("it listens");
     run(&mut redis, "CONFIG SET timeout 0; CLIENT NO-EVICT on");
     cluster
-        .signal(Node::Store(0), libc::SIGCONT)
+        .signal(Node::Store(0), Signal::SIGCONT)
         .expect("it runs");
     importer.complete("");
     run(&mut redis, "CONFIG SET maxmemory 0");

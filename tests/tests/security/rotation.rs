@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use tinykv_client::Credentials;
@@ -97,7 +98,7 @@ impl Secured {
 
     async fn restart_in_turn(&mut self, mode: &str) {
         for node in self.cluster.nodes() {
-            self.cluster.signal(node, libc::SIGTERM).expect("it runs");
+            self.cluster.signal(node, Signal::SIGTERM).expect("it runs");
             let status = self.cluster.wait_for_exit(node).await.expect("it ends");
             assert!(status.success(), "{}", self.cluster.logs());
             self.set_tls(node, mode);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tinykv_harness::{Cluster, Node, health, scenario};
 
 use super::{MIB, on_disks, output, pairs, planned, store_field, wait_until, with_client};
@@ -109,12 +110,12 @@ fn a_store_that_is_paused_most_of_the_time_gives_up_its_leaders() {
         let mut cycles = tokio::time::interval(Duration::from_millis(200));
         loop {
             cluster
-                .signal(Node::Store(store), libc::SIGSTOP)
+                .signal(Node::Store(store), Signal::SIGSTOP)
                 .expect("paused");
             let overview = health::overview(&placements).await.unwrap_or_default();
             cycles.tick().await;
             cluster
-                .signal(Node::Store(store), libc::SIGCONT)
+                .signal(Node::Store(store), Signal::SIGCONT)
                 .expect("resumed");
             if overview
                 .stores

@@ -9,6 +9,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde::Serialize;
 use tinykv_checker::{Action, Operation, Outcome};
 use tinykv_env::Prng;
@@ -170,7 +171,7 @@ impl Mirror {
             self.contents.apply(line)?;
         }
         match (output.status.signal(), output.status.code()) {
-            (Some(libc::SIGKILL), _) => Ok(true),
+            (Some(signal), _) if signal == Signal::SIGKILL as i32 => Ok(true),
             (_, Some(UNREACHABLE)) => Ok(false),
             _ => Err(format!("W4: `watch` ended by itself: {output:?}").into()),
         }

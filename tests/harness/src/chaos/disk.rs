@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::{FallocateFlags, fallocate};
 use tinykv_env::OsEnv;
 
 use crate::tool::{find, is_alive, run};
@@ -137,9 +138,8 @@ impl Disk {
         let (mut end, mut piece) = (0, SIZE);
         while piece >= FREE_BYTES_MIN {
             let more = piece.min(self.free_bytes()?.saturating_sub(leave)) & !(FREE_BYTES_MIN - 1);
-            // SAFETY: the descriptor is open.
             let done = more > 0
-                && unsafe { libc::fallocate(ballast.as_raw_fd(), 0, end as i64, more as i64) } == 0;
+                && fallocate(&ballast, FallocateFlags::empty(), end as i64, more as i64).is_ok();
             if done {
                 end += more;
             } else {

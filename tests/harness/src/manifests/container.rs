@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use super::Outcome;
 use crate::Site;
 use crate::exit::wait_for_exit;
-use crate::site::succeeded;
 
 /// The user of `deploy/Dockerfile`.
 pub(super) const IMAGE_USER: u32 = 10_001;
@@ -135,8 +136,8 @@ impl<'a> Container<'a> {
             .process
             .as_mut()
             .ok_or("the container has not started")?;
-        // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        succeeded(unsafe { libc::kill(process.id() as libc::pid_t, libc::SIGTERM) })?;
+        // The child has not been reaped, so its id cannot refer to another process.
+        kill(Pid::from_raw(process.id().cast_signed()), Signal::SIGTERM)?;
         let status = tokio::time::timeout(grace, wait_for_exit(process)).await??;
         self.process = None;
         Ok(status.code())

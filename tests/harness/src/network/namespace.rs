@@ -7,7 +7,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 
-use crate::site::succeeded;
+use nix::errno::Errno;
+use nix::sched::{CloneFlags, setns, unshare};
+
 use crate::tool::{find, run, run_with_input};
 
 /// A network namespace, which lives as long as this value or a process in it.
@@ -18,15 +20,14 @@ impl Namespace {
     /// Creates a namespace. Also returns the far end of its only link, which does not block.
     pub(super) fn new() -> io::Result<(Namespace, File)> {
         on_thread(|| {
-            // SAFETY: the call takes no pointers, and changes only this thread.
-            succeeded(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
+            unshare(CloneFlags::CLONE_NEWNET)?;
             let device = File::options()
                 .read(true)
                 .write(true)
                 .custom_flags(libc::O_NONBLOCK)
                 .open("/dev/net/tun")?;
             // SAFETY: zeros are a valid `ifreq`, which outlives the call. Without a name it creates `tun0`.
-            succeeded(unsafe {
+            Errno::result(unsafe {
                 let mut request: libc::ifreq = std::mem::zeroed();
                 request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
                 libc::ioctl(device.as_raw_fd(), libc::TUNSETIFF, &raw mut request)
@@ -56,8 +57,7 @@ impl Namespace {
 
     /// Moves the calling thread into the namespace.
     pub(super) fn enter(&self) -> io::Result<()> {
-        // SAFETY: the descriptor is open, and only this thread's namespace changes.
-        succeeded(unsafe { libc::setns(self.0.as_raw_fd(), libc::CLONE_NEWNET) })
+        Ok(setns(&self.0, CloneFlags::CLONE_NEWNET)?)
     }
 }
 
@@ -74,8 +74,7 @@ pub(crate) fn missing_requirement() -> Option<String> {
 
 /// Makes the calling thread and its future children resolve names at `ip`, in a mount namespace of their own.
 pub(super) fn use_name_server(ip: Ipv4Addr) -> io::Result<()> {
-    // SAFETY: the call takes no pointers, and changes only this thread.
-    succeeded(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
+    unshare(CloneFlags::CLONE_NEWNS)?;
     run("mount", &["--make-rslave", "/"]).map_err(io::Error::other)?;
     let resolver = format!("nameserver {ip}\noptions timeout:15\n");
     for (path, text) in [

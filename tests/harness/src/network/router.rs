@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, ppoll};
 use tokio::time::Instant;
 
 use super::Host;
@@ -51,9 +52,17 @@ pub(super) enum Link {
     To(Host),
 }
 
+/// The far end of a host's link.
+#[derive(Clone, Debug)]
+struct Device {
+    host: Host,
+    /// Shared, so that the router can wait for it without holding the lock.
+    file: Arc<File>,
+}
+
 #[derive(Debug, Default)]
 struct State {
-    devices: Vec<(Host, File)>,
+    devices: Vec<Device>,
     owners: BTreeMap<Ipv4Addr, Host>,
     links: Links,
     /// The packets in flight, by their time of arrival.
@@ -66,29 +75,21 @@ impl Router {
         let weak = Arc::downgrade(&state);
         #[expect(clippy::disallowed_methods, reason = "it serves callers that block")]
         std::thread::spawn(move || {
-            let mut polled = Vec::new();
+            let mut ready = Vec::new();
             while let Some(router) = weak.upgrade().map(Router) {
-                let wait = router.state().forward(&mut polled);
-                let wait = libc::timespec {
-                    tv_sec: 0,
-                    tv_nsec: wait.subsec_nanos().into(),
-                };
-                // SAFETY: the pointers are valid during the call. After a failure the loop polls again.
-                unsafe {
-                    libc::ppoll(
-                        polled.as_mut_ptr(),
-                        polled.len() as libc::nfds_t,
-                        &raw const wait,
-                        std::ptr::null(),
-                    )
-                };
+                let wait = router.state().forward(&ready);
+                let devices = router.state().devices.clone();
+                ready = wait_for_packets(&devices, wait);
             }
         });
         Router(state)
     }
 
     pub(super) fn attach(&self, host: Host, device: File) {
-        self.state().devices.push((host, device));
+        self.state().devices.push(Device {
+            host,
+            file: Arc::new(device),
+        });
     }
 
     /// Makes `ip` the only address of a host.
@@ -113,31 +114,25 @@ impl Router {
 impl State {
     /// Reads the devices that are ready and delivers the packets that are due. Returns the time to wait.
     /// No call blocks, so the lock is held throughout.
-    fn forward(&mut self, polled: &mut Vec<libc::pollfd>) -> Duration {
+    fn forward(&mut self, ready: &[Device]) -> Duration {
         let (now, mut packet) = (Instant::now(), [0; 2048]);
-        for (index, _) in polled.iter().enumerate().filter(|(_, it)| it.revents != 0) {
+        for device in ready {
             for _ in 0..BURST {
-                let Ok(length) = self.devices[index].1.read(&mut packet) else {
+                let Ok(length) = device.file.as_ref().read(&mut packet) else {
                     break;
                 };
-                self.send(self.devices[index].0, &packet[..length], now);
+                self.send(device.host, &packet[..length], now);
             }
         }
         while let Some(due) = self.in_flight.first_entry().filter(|it| *it.key() <= now) {
             for packet in due.remove() {
                 let (_, to) = self.endpoints(&packet);
-                if let Some((_, device)) = self.devices.iter_mut().find(|it| Some(it.0) == to) {
+                if let Some(device) = self.devices.iter().find(|it| Some(it.host) == to) {
                     // A failed write is a lost packet.
-                    let _ = device.write(&packet);
+                    let _ = device.file.as_ref().write(&packet);
                 }
             }
         }
-        let new = self.devices[polled.len()..].iter();
-        polled.extend(new.map(|(_, device)| libc::pollfd {
-            fd: device.as_raw_fd(),
-            events: libc::POLLIN,
-            revents: 0,
-        }));
         let next = self.in_flight.keys().next();
         next.map_or(IDLE_INTERVAL, |at| IDLE_INTERVAL.min(*at - Instant::now()))
     }
@@ -191,4 +186,19 @@ impl Links {
             crossed
         })
     }
+}
+
+/// Waits until a device has a packet or `wait` has passed, and returns the devices that have one.
+fn wait_for_packets(devices: &[Device], wait: Duration) -> Vec<Device> {
+    let mut polled: Vec<_> = devices
+        .iter()
+        .map(|device| PollFd::new(device.file.as_fd(), PollFlags::POLLIN))
+        .collect();
+    // After a failure no device is ready, and the router polls again.
+    let _ = ppoll(&mut polled, Some(wait.into()), None);
+    let ready = devices
+        .iter()
+        .zip(&polled)
+        .filter(|(_, polled)| polled.any() != Some(false));
+    ready.map(|(device, _)| device.clone()).collect()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::load::{Load, client};
+use crate::open_files::set_soft_limit;
 use crate::{Cluster, Node};
 
 use super::{start, wait};
@@ -218,26 +220,12 @@ fn lowest_free(process_id: u32) -> Result<u64, String> {
 }
 
 fn limit_open_files(process_id: u32, soft: u64) -> Result<(), String> {
-    let limit = libc::rlimit {
-        rlim_cur: soft,
-        rlim_max: OPEN_FILES_MAX,
-    };
-    let (id, no_answer) = (process_id as libc::pid_t, std::ptr::null_mut());
-    // SAFETY: `limit` outlives the call, and the output pointer is null.
-    match unsafe { libc::prlimit(id, libc::RLIMIT_NOFILE, &raw const limit, no_answer) } {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error().to_string()),
-    }
+    set_soft_limit(process_id, soft)
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 fn own_hard_limit() -> Result<u64, String> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `limit` is writable and outlives the call.
-    match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } {
-        0 => Ok(limit.rlim_max),
-        _ => Err(std::io::Error::last_os_error().to_string()),
-    }
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| error.to_string())?;
+    Ok(hard)
 }

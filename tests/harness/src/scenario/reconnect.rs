@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
@@ -169,7 +170,7 @@ async fn run_round(
     match outage {
         Outage::Stop => stop(cluster, node).await?,
         Outage::Kill => cluster.kill(node).map_err(describe)?,
-        Outage::Silence => cluster.signal(node, libc::SIGSTOP).map_err(describe)?,
+        Outage::Silence => cluster.signal(node, Signal::SIGSTOP).map_err(describe)?,
     }
     let mut reports = Vec::new();
     for (program, mark) in programs.iter().zip(marks) {
@@ -192,7 +193,7 @@ async fn run_round(
     }
     match outage {
         Outage::Stop | Outage::Kill => cluster.start(node).map_err(describe)?,
-        Outage::Silence => cluster.signal(node, libc::SIGCONT).map_err(describe)?,
+        Outage::Silence => cluster.signal(node, Signal::SIGCONT).map_err(describe)?,
     }
     Ok(reports)
 }

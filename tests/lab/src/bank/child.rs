@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use nix::sys::resource::{Resource, setrlimit};
 use tinykv_mutants::{Mutant, plant};
 
 use tinykv_sim::{self as sim, Profile};
@@ -56,13 +57,8 @@ pub(crate) fn run(mutant: Option<Mutant>, seeds: &[u64]) -> io::Result<()> {
 /// Limits the address space, so that a runaway mutant cannot exhaust the host's memory.
 fn limit_memory() {
     const BYTES_MAX: u64 = 4 << 30;
-    let limit = libc::rlimit {
-        rlim_cur: BYTES_MAX,
-        rlim_max: BYTES_MAX,
-    };
-    // SAFETY: `limit` is readable, and the call affects only this process.
-    let code = unsafe { libc::setrlimit(libc::RLIMIT_AS, &limit) };
-    assert_eq!(code, 0, "the memory of this process cannot be limited");
+    setrlimit(Resource::RLIMIT_AS, BYTES_MAX, BYTES_MAX)
+        .expect("a process may lower its own limits");
 }
 
 #[cfg(test)]

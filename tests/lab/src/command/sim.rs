@@ -14,6 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use nix::time::ClockId;
 use tinykv_sim::{self as sim, Profile, Report, Setup};
 
 use crate::ledger;
@@ -221,15 +222,6 @@ fn range(text: &str) -> Result<Range<u64>, String> {
 
 /// Returns the CPU time of this process.
 fn cpu_time() -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: `time` is writable and the clock exists on every supported Linux.
-    let code = unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut time) };
-    assert_eq!(code, 0, "the CPU clock cannot be read");
-    Duration::new(
-        time.tv_sec.unsigned_abs(),
-        u32::try_from(time.tv_nsec).unwrap_or(0),
-    )
+    let time = ClockId::CLOCK_PROCESS_CPUTIME_ID.now();
+    time.expect("every supported Linux has this clock").into()
 }

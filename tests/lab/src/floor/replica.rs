@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::{RECORD_BYTES, connect};
 
@@ -35,7 +37,7 @@ pub(crate) fn serve(followers: &[u16]) -> io::Result<()> {
     if followers.is_empty() {
         follow(source, log)
     } else {
-        lead(source, log, followers)
+        lead(source, log, &followers)
     }
 }
 
@@ -47,22 +49,20 @@ fn follow(mut leader: Source, mut log: Log) -> io::Result<()> {
     Ok(())
 }
 
-fn lead(mut client: Source, mut log: Log, mut followers: Vec<TcpStream>) -> io::Result<()> {
-    let sockets = followers.iter().chain([&client.stream]);
-    let mut sockets: Vec<libc::pollfd> = sockets
-        .map(|socket| libc::pollfd {
-            fd: socket.as_raw_fd(),
-            events: libc::POLLIN,
-            revents: 0,
-        })
+fn lead(mut client: Source, mut log: Log, followers: &[TcpStream]) -> io::Result<()> {
+    // The duplicate is polled, because reading borrows `client` mutably.
+    let client_socket = client.stream.try_clone()?;
+    let sockets = followers.iter().chain([&client_socket]);
+    let mut sockets: Vec<_> = sockets
+        .map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN))
         .collect();
     // The number of records that each follower has synced.
     let mut synced = vec![0; followers.len()];
     let mut replies = [0; BATCH_BYTES_MAX / RECORD_BYTES];
     loop {
-        poll(&mut sockets)?;
-        for (number, follower) in followers.iter_mut().enumerate() {
-            if sockets[number].revents != 0 {
+        poll(&mut sockets, PollTimeout::NONE)?;
+        for (number, mut follower) in followers.iter().enumerate() {
+            if is_ready(&sockets[number]) {
                 synced[number] += match follower.read(&mut replies)? {
                     0 => return Err(io::Error::other("a follower has exited")),
                     count => count,
@@ -71,11 +71,11 @@ fn lead(mut client: Source, mut log: Log, mut followers: Vec<TcpStream>) -> io::
         }
         // The leader has already synced every record that it has forwarded.
         client.acknowledge(synced.iter().copied().max().unwrap_or_default())?;
-        if sockets[followers.len()].revents != 0 {
+        if is_ready(&sockets[followers.len()]) {
             let length @ 1.. = client.receive()? else {
                 return Ok(());
             };
-            for follower in &mut followers {
+            for mut follower in followers {
                 follower.write_all(&client.batch[..length])?;
             }
             log.append(&client.batch, length)?;
@@ -83,15 +83,9 @@ fn lead(mut client: Source, mut log: Log, mut followers: Vec<TcpStream>) -> io::
     }
 }
 
-/// Waits until a socket is readable or closed.
-fn poll(sockets: &mut [libc::pollfd]) -> io::Result<()> {
-    const NO_TIMEOUT: libc::c_int = -1;
-    let count = sockets.len() as libc::nfds_t;
-    // SAFETY: the pointer and the count describe the slice.
-    match unsafe { libc::poll(sockets.as_mut_ptr(), count, NO_TIMEOUT) } {
-        0.. => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+/// Returns whether the last poll found a socket readable or closed.
+fn is_ready(socket: &PollFd<'_>) -> bool {
+    socket.any() != Some(false)
 }
 
 /// The connection on which records arrive.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nix::time::ClockId;
 use tinykv_command::value::StoredValue;
 use tinykv_env::OsEnv;
 use tinykv_harness::cost::Threads;
@@ -141,20 +142,12 @@ fn engine_costs(lsm: &Lsm) -> Outcome<[f64; 2]> {
 }
 
 fn median_us(work: &mut dyn FnMut() -> Outcome) -> Outcome<f64> {
-    let cpu_us = || {
-        let mut time = libc::timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        };
-        // SAFETY: the pointer is valid for the call, and this clock always exists.
-        unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-        time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
-    };
+    let cpu_time = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from);
     let mut times = Vec::new();
     for _ in 0..1_000 {
-        let begun = cpu_us();
+        let begun = cpu_time()?;
         work()?;
-        times.push(cpu_us() - begun);
+        times.push((cpu_time()? - begun).as_secs_f64() * 1e6);
     }
     times.sort_by(f64::total_cmp);
     Ok(times[times.len() / 2])

@@ -8,6 +8,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use nix::sys::signal::Signal;
 use serde::Serialize;
 use tinykv_client::RawClient;
 use tinykv_harness::layout::NO_LOAD_SPLITS;
@@ -94,7 +95,7 @@ async fn start(binary: &Path) -> Result<(Cluster, RawClient), Failure> {
 }
 
 async fn stop(mut cluster: Cluster) -> Result<Totals, Failure> {
-    cluster.signal(STORE, libc::SIGTERM)?;
+    cluster.signal(STORE, Signal::SIGTERM)?;
     timeout(LIMIT, cluster.wait_for_exit(STORE)).await??;
     let mut totals = Totals::default();
     for entry in cluster.log_dir().read_dir()? {

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use futures::poll;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tinykv_client::lock::{Lock, LockOptions};
 use tinykv_client::watch::Watch;
 use tinykv_client::{
@@ -209,8 +211,7 @@ fn calls_end_in_time_beside_others_that_are_paused_or_dropped() {
         // Placement is first silent, and then refuses connections.
         let (clients, member) = (clients.with_deadline(SHORT), Node::Placement(0));
         let process = cluster.process_id(member).expect("it runs");
-        // SAFETY: the call takes no pointers, and the child has not been reaped.
-        unsafe { libc::kill(process.cast_signed(), libc::SIGSTOP) };
+        kill(Pid::from_raw(process.cast_signed()), Signal::SIGSTOP).expect("it runs");
         for seeds in [[33, 36, 43], [55, 59, 63]] {
             let errors = join_all(seeds.map(|seed| run(&clients, seed)))
                 .await

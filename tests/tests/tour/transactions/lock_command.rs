@@ -2,11 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::FromRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
-use std::ptr::{null, null_mut};
 
+use nix::errno::Errno;
+use nix::libc;
+use nix::pty::openpty;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, setsid};
 use tinykv_harness::Cluster;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -62,9 +65,9 @@ impl Holder {
         })
     }
 
-    fn signal(&self, number: libc::c_int) {
-        // SAFETY: the call takes no pointers, and the child has not been reaped.
-        unsafe { libc::kill(self.ctl.id().expect("it runs") as i32, number) };
+    fn signal(&self, signal: Signal) {
+        let id = self.ctl.id().expect("it runs").cast_signed();
+        kill(Pid::from_raw(id), signal).expect("a process of the test");
     }
 
     /// Waits until all processes of the script have ended, and returns the exit code.
@@ -94,8 +97,8 @@ fn a_command_runs_only_while_its_lock_is_held() {
             "{shown}"
         );
         assert_eq!(code(&["--wait=100ms", "--", "true"]), Some(75));
-        signalled.signal(libc::SIGUSR1);
-        assert_eq!(signalled.end().await?, Some(128 + libc::SIGUSR1));
+        signalled.signal(Signal::SIGUSR1);
+        assert_eq!(signalled.end().await?, Some(128 + Signal::SIGUSR1 as i32));
         assert_eq!(client.get("job").await?, None);
 
         let stubborn = Holder::start(cluster, "trap '' TERM", "cat | cat").await?;
@@ -125,30 +128,29 @@ fn the_lock_lasts_as_long_as_any_process_of_the_job() {
                 .code()
         };
         let mut stopped = Holder::run(cluster, STUBBORN_PROGRAM).await?;
-        stopped.signal(libc::SIGTERM);
+        stopped.signal(Signal::SIGTERM);
         assert_eq!(wait(), Some(75));
         drop(stopped.input.take());
-        assert_eq!(stopped.end().await?, Some(128 + libc::SIGTERM));
+        assert_eq!(stopped.end().await?, Some(128 + Signal::SIGTERM as i32));
         assert_eq!(client.get("job").await?, None);
 
         // The program's input stays open in these cases, so it ends only if it is killed.
         let killed = Holder::run(cluster, STUBBORN_PROGRAM).await?;
-        killed.signal(libc::SIGKILL);
+        killed.signal(Signal::SIGKILL);
         assert_eq!(killed.end().await?, None);
         client.delete("job").await?;
 
         let unguarded = Holder::run(cluster, STUBBORN_PROGRAM).await?;
         let ctl = unguarded.ctl.id().expect("it runs");
         let guard = std::fs::read_to_string(format!("/proc/{ctl}/task/{ctl}/children"))?;
-        // SAFETY: the call takes no pointers, and the guard runs as long as the script.
-        unsafe { libc::kill(guard.trim().parse()?, libc::SIGKILL) };
-        assert_eq!(unguarded.end().await?, Some(128 + libc::SIGKILL));
+        kill(Pid::from_raw(guard.trim().parse()?), Signal::SIGKILL)?;
+        assert_eq!(unguarded.end().await?, Some(128 + Signal::SIGKILL as i32));
         assert_eq!(client.get("job").await?, None);
 
         // The guard stops the job of a paused `lock` before the lock is free.
         let paused = Holder::start(cluster, "true", "exec cat").await?;
         let ctl = paused.ctl.id().expect("it runs");
-        paused.signal(libc::SIGSTOP);
+        paused.signal(Signal::SIGSTOP);
         let guard = std::fs::read_to_string(format!("/proc/{ctl}/task/{ctl}/children"))?;
         let has_ended = format!("grep -q '^State:.Z' /proc/{}/status", guard.trim());
         assert!(
@@ -157,7 +159,7 @@ fn the_lock_lasts_as_long_as_any_process_of_the_job() {
                 .status
                 .success()
         );
-        paused.signal(libc::SIGCONT);
+        paused.signal(Signal::SIGCONT);
         assert_eq!(paused.end().await?, Some(75));
 
         let daemon = "sleep 600 >/dev/null 2>&1 & echo $!";
@@ -170,11 +172,7 @@ fn the_lock_lasts_as_long_as_any_process_of_the_job() {
             "-c",
             daemon,
         ]);
-        // SAFETY: the call takes no pointers, and the process sleeps until now.
-        assert_eq!(
-            unsafe { libc::kill(daemon.trim().parse()?, libc::SIGKILL) },
-            0
-        );
+        kill(Pid::from_raw(daemon.trim().parse()?), Signal::SIGKILL)?;
         assert_eq!(client.get("job").await?, None);
         Ok(())
     });
@@ -207,7 +205,7 @@ fn locks_nest_without_doubling_signals_or_waiting_for_themselves() {
             script.replace('$', "\\$")
         );
         let mut nested = Holder::run(cluster, &script).await?;
-        nested.signal(libc::SIGTERM);
+        nested.signal(Signal::SIGTERM);
         nested.output.read_line(&mut String::new()).await?;
         assert_eq!(run(format!("{lock} inner --wait=500ms -- true"))?, Some(75));
         drop(nested.input.take());
@@ -218,21 +216,7 @@ fn locks_nest_without_doubling_signals_or_waiting_for_themselves() {
 
 /// Runs a script under the lock, on a new terminal and with redirected output. Returns the terminal's keyboard.
 fn on_terminal(cluster: &Cluster, script: &str) -> io::Result<(Child, File)> {
-    let (mut keyboard, mut device) = (0, 0);
-    // SAFETY: the pointers are valid or optional, and the new descriptors have no other owner.
-    let (keyboard, device) = unsafe {
-        assert_eq!(
-            libc::openpty(
-                &raw mut keyboard,
-                &raw mut device,
-                null_mut(),
-                null(),
-                null()
-            ),
-            0
-        );
-        (File::from_raw_fd(keyboard), File::from_raw_fd(device))
-    };
+    let terminal = openpty(None, None)?;
     let mut command = Command::new(cluster.binary());
     command
         .args([
@@ -245,18 +229,18 @@ fn on_terminal(cluster: &Cluster, script: &str) -> io::Result<(Child, File)> {
             "-c",
             script,
         ])
-        .stdin(device)
+        .stdin(terminal.slave)
         .stdout(Stdio::piped())
         .kill_on_drop(true);
     // SAFETY: the calls are async-signal-safe.
     unsafe {
         command.pre_exec(|| {
-            libc::setsid();
-            libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0);
+            setsid()?;
+            Errno::result(libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0))?;
             Ok(())
         });
     }
-    Ok((command.spawn()?, keyboard))
+    Ok((command.spawn()?, terminal.master.into()))
 }
 
 #[test]
@@ -272,7 +256,7 @@ fn a_job_can_prompt_and_ctrl_c_ends_all_its_processes() {
         assert_eq!(lines.next_line().await?.as_deref(), Some("password"));
         keyboard.write_all(b"\x03")?;
         assert_eq!(lines.next_line().await?, None);
-        assert_eq!(ctl.wait().await?.signal(), Some(libc::SIGINT));
+        assert_eq!(ctl.wait().await?.signal(), Some(Signal::SIGINT as i32));
         assert_eq!(client.get("job").await?, None);
         Ok(())
     });

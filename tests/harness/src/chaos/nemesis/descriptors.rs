@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
+use crate::open_files::set_soft_limit;
 
 use super::FaultContext;
 
@@ -34,7 +35,11 @@ pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
         let process = process.ok_or_else(|| format!("{node:?} does not run"))?;
         let left = *scene.random.pick(&[0, 1, 4, 16]).unwrap_or(&0);
         let most = count_open(process).map_err(failed)? + left;
-        limits.push((process, most, set_limit(process, most).map_err(failed)?));
+        limits.push((
+            process,
+            most,
+            set_soft_limit(process, most).map_err(failed)?,
+        ));
         let address = scene.fleet.cluster.address(node).to_owned();
         for _ in 0..left + EXCESS_CONNECTIONS {
             let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
@@ -56,7 +61,7 @@ pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     drop(idle);
     for (process, _, before) in limits {
         // The caller detects a process that has exited.
-        let _ = set_limit(process, before);
+        let _ = set_soft_limit(process, before);
     }
     scene.sleep_between(500, 2_000).await;
     Ok(())
@@ -65,28 +70,4 @@ pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
 /// Returns the number of descriptors that a process has open.
 fn count_open(process: u32) -> io::Result<u64> {
     Ok(std::fs::read_dir(format!("/proc/{process}/fd"))?.count() as u64)
-}
-
-/// Sets the soft descriptor limit of a running process and returns the previous limit.
-fn set_limit(process: u32, most: u64) -> io::Result<u64> {
-    let mut before = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    let process = process as libc::pid_t;
-    // SAFETY: the call only writes to `before`, which outlives it.
-    let asked =
-        unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, std::ptr::null(), &mut before) };
-    let after = libc::rlimit {
-        rlim_cur: most,
-        rlim_max: before.rlim_max,
-    };
-    // SAFETY: the call only reads `after`, which outlives it.
-    let set =
-        || unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, &after, std::ptr::null_mut()) };
-    if asked == 0 && set() == 0 {
-        Ok(before.rlim_cur)
-    } else {
-        Err(io::Error::last_os_error())
-    }
 }

@@ -1,5 +1,7 @@
 //! Kills and pauses processes.
 
+use nix::sys::signal::Signal;
+
 use crate::Node;
 
 use super::FaultContext;
@@ -29,13 +31,13 @@ pub(super) async fn pause(scene: &mut FaultContext<'_>) -> Result<(), String> {
     scene
         .fleet
         .cluster
-        .signal(node, libc::SIGSTOP)
+        .signal(node, Signal::SIGSTOP)
         .map_err(failed)?;
     scene.count("paused", 1);
     scene.sleep_between(500, 10_000).await;
     scene
         .fleet
         .cluster
-        .signal(node, libc::SIGCONT)
+        .signal(node, Signal::SIGCONT)
         .map_err(failed)
 }
