@@ -29,7 +29,7 @@ fn eval(client: &mut Connection, key: &str, script: &str) -> Answer {
 }
 
 /// Runs the Lua statements in `body` for each `n` below `count`, in scripts of `step` iterations.
-fn fill(client: &mut Connection, key: &str, (count, step): (usize, usize), body: &str) {
+fn fill(client: &mut Connection, key: &str, count: usize, step: usize, body: &str) {
     for first in (0..count).step_by(step) {
         let script = format!("for n = {first}, {} do {body} end", first + step - 1);
         assert_eq!(eval(client, key, &script), Answer::Null);
@@ -44,7 +44,8 @@ fn scans_end_while_keys_keep_expiring() {
     fill(
         client,
         "k",
-        (20_000, 1_000),
+        20_000,
+        1_000,
         "redis.call('SET', 'k' .. n, 'v', 'PX', 20000 - n)",
     );
     let count = ask(client, "DBSIZE");
@@ -58,7 +59,8 @@ fn the_excess_of_long_reads_is_refused_as_busy() {
     fill(
         &mut connect(&cluster),
         "s",
-        (30_000, 1_000),
+        30_000,
+        1_000,
         "redis.call('SADD', 's', n)",
     );
     // A larger machine has more slots.
@@ -103,7 +105,8 @@ fn a_script_removes_a_backlog_with_its_side_keys_across_regions() {
     fill(
         client,
         "job:0",
-        (3_000, 500),
+        3_000,
+        500,
         "redis.call('HSET', 'job:' .. n, 'data', '{}')",
     );
     assert_eq!(ask(client, "SET job:2999:19 side"), Answer::ok());
@@ -172,13 +175,15 @@ fn slow_readers_and_transactions_on_large_values_stay_near_the_budget() {
     fill(
         client,
         "list",
-        (1_000, 100),
+        1_000,
+        100,
         "redis.call('RPUSH', 'list', string.rep('x', 10000))",
     );
     fill(
         client,
         "s",
-        (240, 2),
+        240,
+        2,
         "redis.call('SET', 's' .. n, string.rep('x', 1000000))",
     );
     let usage =
@@ -216,7 +221,8 @@ fn reads_that_are_known_to_be_large_run_only_once() {
     fill(
         client,
         "list",
-        (1_000, 100),
+        1_000,
+        100,
         "redis.call('RPUSH', 'list', string.rep('x', 10000))",
     );
     let read = |client: &mut Connection| {

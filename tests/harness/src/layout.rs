@@ -147,8 +147,8 @@ impl Layout {
             let pairs: Vec<(u64, u64)> = sources.copied().zip(targets.copied()).collect();
             let placements = self.placements.clone();
             moves.spawn(async move {
-                for pair in pairs {
-                    move_peer(&placements, &key, pair, LIMIT).await?;
+                for (from, to) in pairs {
+                    move_peer(&placements, &key, from, to, LIMIT).await?;
                 }
                 Ok(())
             });

@@ -105,7 +105,8 @@ pub async fn compose(binary: &Path, network: &mut Network) -> Outcome {
             &image,
             name,
             site,
-            (container::IMAGE_USER, container::IMAGE_USER),
+            container::IMAGE_USER,
+            container::IMAGE_USER,
         );
         for volume in list(&service["volumes"]) {
             let (volume, path) = text(volume).split_once(':').ok_or("a volume has no path")?;

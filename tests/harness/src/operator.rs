@@ -135,7 +135,8 @@ pub async fn transfer_leader(
 pub async fn move_peer(
     placements: &Placements,
     key: &str,
-    (from, to): (u64, u64),
+    from: u64,
+    to: u64,
     limit: Duration,
 ) -> Result<(), String> {
     let request = AddOperatorRequest {

@@ -49,7 +49,8 @@ pub async fn move_to_free_store(
         move_peer(
             placements,
             key,
-            (from.unwrap_or(layout.leader), to),
+            from.unwrap_or(layout.leader),
+            to,
             ATTEMPT_TIMEOUT,
         )
         .await

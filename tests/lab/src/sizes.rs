@@ -105,13 +105,13 @@ pub(crate) fn main(args: Args) -> ExitCode {
 
 async fn measure(row: Row, ctl: &Path, report: &mut Report) -> Outcome {
     match row {
-        Row::Outage => rows::outage(ctl, (300, 700), "16MiB", report).await,
-        Row::LongOutage => rows::outage(ctl, (2_048, 4_096), "96MiB", report).await,
+        Row::Outage => rows::outage(ctl, 300, 700, "16MiB", report).await,
+        Row::LongOutage => rows::outage(ctl, 2_048, 4_096, "96MiB", report).await,
         Row::Scale => scale::run(ctl, report).await,
         Row::Move => rows::moves(ctl, report).await,
         Row::Reads => rows::reads(ctl, report).await,
-        Row::Overwrite => rows::overwrite(ctl, "96MiB", (3_840, 1_024), 0.2).await,
-        Row::LargeValues => rows::overwrite(ctl, "256MiB", (1_024, 16_384), 1.0).await,
+        Row::Overwrite => rows::overwrite(ctl, "96MiB", 3_840, 1_024, 0.2).await,
+        Row::LargeValues => rows::overwrite(ctl, "256MiB", 1_024, 16_384, 1.0).await,
         Row::Import => rows::import(ctl).await,
     }
 }

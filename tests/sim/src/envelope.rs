@@ -48,7 +48,8 @@ impl HelloCache {
     fn of(
         &mut self,
         message: &PeerMessage,
-        (life, address): (u64, &str),
+        life: u64,
+        address: &str,
         identities: &Identities,
     ) -> Arc<Hello> {
         let ends = (message.from.store, message.to.store);
@@ -79,15 +80,16 @@ impl Envelope {
     /// Encodes a message sent by a process in the given lifetime, and at the given address.
     pub(super) fn seal(
         message: &PeerMessage,
-        sender: (u64, &str),
+        life: u64,
+        address: &str,
         hellos: &mut HelloCache,
         identities: &Identities,
     ) -> Envelope {
         let payload = encode_messages(std::slice::from_ref(message));
         Envelope {
             to: message.to.store,
-            life: sender.0,
-            hello: hellos.of(message, sender, identities),
+            life,
+            hello: hellos.of(message, life, address, identities),
             frame: frame_payload(payload),
         }
     }

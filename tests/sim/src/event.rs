@@ -319,8 +319,10 @@ impl Context {
     pub(super) fn send_message(&mut self, message: &PeerMessage) -> Result<(), String> {
         let now = self.schedule.now();
         self.invariants.on_send(now, message)?;
-        let link = (message.from.store.0, message.to.store.0);
-        if !is_backlog(self.network.enqueue(link, 0, now)) {
+        let queued = self
+            .network
+            .enqueue(message.from.store.0, message.to.store.0, 0, now);
+        if !is_backlog(queued) {
             self.transmit(message, Lane::Data);
             return Ok(());
         }
@@ -338,23 +340,25 @@ impl Context {
         let Some(listener) = self.addresses.route(from, message.to.store) else {
             return self.report.probe("message_to_a_vacant_address");
         };
-        let link = (from.0, listener.process().0);
-        let delays = self.network.send(link.0, link.1, &mut self.random);
+        let receiver = listener.process();
+        let delays = self.network.send(from.0, receiver.0, &mut self.random);
         if delays.is_empty() {
             return;
         }
         let life = self.lifetimes.get(&from).copied().unwrap_or(0);
         let mut sealed = Envelope::seal(
             message,
-            (life, self.addresses.of(from)),
+            life,
+            self.addresses.of(from),
             &mut self.hellos,
             &self.identities,
         );
         sealed.direct_to(listener);
         let queued = match lane {
-            Lane::Data => self
-                .network
-                .enqueue(link, sealed.bytes(), self.schedule.now()),
+            Lane::Data => {
+                self.network
+                    .enqueue(from.0, receiver.0, sealed.bytes(), self.schedule.now())
+            }
             Lane::Control => Duration::ZERO,
         };
         for delay in delays {
@@ -438,7 +442,7 @@ impl Context {
         for (at, message) in messages {
             let message = read_message_from_proto(round_trip(&read_message_to_proto(message)));
             for delay in self.send_connected(from, at) {
-                let work = Work::ReadMessage(Box::new((from, message.clone())));
+                let work = Work::ReadMessage(from, Box::new(message.clone()));
                 self.schedule.after(delay, SimEvent::Arrive { at, work });
             }
         }
@@ -461,7 +465,7 @@ impl Context {
                     .sum();
                 let queued = self
                     .network
-                    .enqueue((from.0, to.store.0), bytes, self.schedule.now());
+                    .enqueue(from.0, to.store.0, bytes, self.schedule.now());
                 let send = Box::new(send);
                 let event = SimEvent::Snapshot {
                     from,

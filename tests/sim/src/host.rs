@@ -194,7 +194,7 @@ pub(super) enum Work {
     /// A delayed event is posted to the shard.
     Post(Box<Event>),
     /// Another store's question or answer is read.
-    ReadMessage(Box<(StoreId, ReadMessage)>),
+    ReadMessage(StoreId, Box<ReadMessage>),
     /// The pool retries a read of log entries that the operating system failed.
     FetchEntries(EntryFetch),
     /// The pool retries a read of values that the operating system failed.

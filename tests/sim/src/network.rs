@@ -196,11 +196,11 @@ impl Network {
     }
 
     /// Queues data on a link, and returns the time until it has been sent.
-    pub fn enqueue(&mut self, link: (Address, Address), bytes: u64, now: Duration) -> Duration {
+    pub fn enqueue(&mut self, from: Address, to: Address, bytes: u64, now: Duration) -> Duration {
         let Some(micros) = (bytes * 1_000_000).checked_div(self.conditions.bytes_per_s) else {
             return Duration::ZERO;
         };
-        let busy_until = self.busy_until.entry(link).or_default();
+        let busy_until = self.busy_until.entry((from, to)).or_default();
         *busy_until = now.max(*busy_until) + Duration::from_micros(micros);
         (*busy_until - now).min(QUEUE_TIME_MAX)
     }

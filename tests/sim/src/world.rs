@@ -372,7 +372,7 @@ impl World {
             self.refuse_connection(at, packet.mark);
             return Ok(());
         }
-        let outcome = store.on_call(&mut self.context, (to, listener), packet);
+        let outcome = store.on_call(&mut self.context, to, listener, packet);
         self.on_work_result(at, outcome)
     }
 

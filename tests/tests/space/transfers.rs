@@ -63,11 +63,11 @@ fn a_sorted_file_is_loaded_as_tables_that_move_unchanged() {
     cluster.start(Node::Store(1)).expect("started");
     wait_until(&cluster, || cluster.json("store list")[1]["state"] == "up");
     let new = cluster.json("store list")[1]["id"].as_u64().expect("an id");
-    let stores = (old.parse().expect("an id"), new);
     within_limit(tinykv_harness::operator::move_peer(
         &cluster.placements(),
         "k",
-        stores,
+        old.parse().expect("an id"),
+        new,
         super::TIME_LIMIT,
     ));
     let sent = within_limit(cluster.metric("tinykv_snapshot_bytes_total"));

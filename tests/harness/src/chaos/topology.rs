@@ -115,7 +115,7 @@ async fn change(
     };
     let done = match kind {
         1 => transfer_leader(placements, &key, *follower, REQUEST_TIMEOUT).await,
-        _ => move_peer(placements, &key, (*from, *to), REQUEST_TIMEOUT).await,
+        _ => move_peer(placements, &key, *from, *to, REQUEST_TIMEOUT).await,
     };
     match (kind, done) {
         (_, Err(_)) => changes.given_up += 1,

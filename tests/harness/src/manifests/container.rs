@@ -66,7 +66,8 @@ impl<'a> Container<'a> {
         image: &'a Image,
         name: &str,
         site: Site,
-        (user, group): (u32, u32),
+        user: u32,
+        group: u32,
     ) -> Container<'a> {
         Container {
             image,

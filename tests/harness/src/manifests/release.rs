@@ -146,11 +146,9 @@ impl<'a> Release<'a> {
         spec: &Value,
     ) -> Outcome<Container<'a>> {
         let (name, security) = (pod_name(node), &pod["securityContext"]);
-        let ids = (
-            number(&security["runAsUser"])?,
-            number(&security["fsGroup"])?,
-        );
-        let mut container = Container::new(self.image, &name, site.clone(), ids);
+        let user = number(&security["runAsUser"])?;
+        let group = number(&security["fsGroup"])?;
+        let mut container = Container::new(self.image, &name, site.clone(), user, group);
         for variable in list(&spec["env"]) {
             let value = match text(&variable["valueFrom"]["fieldRef"]["fieldPath"]) {
                 "" => text(&variable["value"]).to_owned(),

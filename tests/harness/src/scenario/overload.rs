@@ -88,7 +88,8 @@ struct Counts {
 pub async fn overload(
     binary: &Path,
     kinds: &[CallKind],
-    (clients, time): (usize, Duration),
+    clients: usize,
+    time: Duration,
     mut report: impl FnMut(OverloadReport),
 ) -> Result<(), String> {
     tinykv_process::descriptors::raise_limit().map_err(|failure| failure.to_string())?;

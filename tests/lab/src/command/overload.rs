@@ -69,7 +69,8 @@ async fn run(args: Args) -> Result<(), String> {
     overload(
         &program::ctl()?,
         kinds,
-        (args.clients, Duration::from_secs(args.seconds)),
+        args.clients,
+        Duration::from_secs(args.seconds),
         report,
     )
     .await?;

@@ -17,13 +17,15 @@ const MIB: f64 = 1_048_576.0;
 
 pub(super) async fn outage(
     ctl: &Path,
-    (missed_mib, mib): (u64, u64),
+    missed_mib: u64,
+    mib: u64,
     split_size: &str,
     report: &mut Report,
 ) -> Outcome {
     let mut cluster = start(
         ctl,
-        (3, 3),
+        3,
+        3,
         &["--memory=1GiB", "--region-split-size", split_size],
     )?;
     let (records, absent) = (Records::noise(mib, 1_024), Node::Store(2));
@@ -63,7 +65,7 @@ pub(super) async fn outage(
 
 pub(super) async fn moves(ctl: &Path, report: &mut Report) -> Outcome {
     let (mut cluster, records) = (
-        start(ctl, (1, 2), &["--memory=256MiB"])?,
+        start(ctl, 1, 2, &["--memory=256MiB"])?,
         Records::text(800, 1_024),
     );
     cluster.json("config set replica_count 1");
@@ -116,7 +118,7 @@ async fn move_every_second_region(cluster: &Cluster, keys: u64) -> Outcome {
     let (placements, limit) = (cluster.placements(), Duration::from_secs(120));
     cluster.poll_until(&["store", "list"], |it| it.matches("\"up\"").count() == 2);
     let stores = cluster.json("store list");
-    let ids = stores[0]["id"]
+    let (from, to) = stores[0]["id"]
         .as_u64()
         .zip(stores[1]["id"].as_u64())
         .ok_or("a store has no id")?;
@@ -126,14 +128,14 @@ async fn move_every_second_region(cluster: &Cluster, keys: u64) -> Outcome {
     let mut samples = Vec::from_iter((0..100).map(|it| key(keys * it / 100)));
     samples.dedup_by_key(|it| operator::region_of(&overview, it));
     for key in samples.iter().skip(1).step_by(2) {
-        operator::move_peer(&placements, key, ids, limit).await?;
+        operator::move_peer(&placements, key, from, to, limit).await?;
     }
     Ok(())
 }
 
 pub(super) async fn reads(ctl: &Path, report: &mut Report) -> Outcome {
     let (cluster, records) = (
-        start(ctl, (1, 1), &["--memory=96MiB"])?,
+        start(ctl, 1, 1, &["--memory=96MiB"])?,
         Records::noise(250, 100),
     );
     records.fill(&cluster).await?;
@@ -143,7 +145,7 @@ pub(super) async fn reads(ctl: &Path, report: &mut Report) -> Outcome {
     report.limit("KB read for a get", get.read_bytes / 1e3, 6.0);
     drop(cluster);
     let (cluster, records) = (
-        start(ctl, (1, 1), &["--memory=512MiB"])?,
+        start(ctl, 1, 1, &["--memory=512MiB"])?,
         Records::noise(30, 100),
     );
     records.fill(&cluster).await?;
@@ -164,11 +166,12 @@ pub(super) async fn reads(ctl: &Path, report: &mut Report) -> Outcome {
 pub(super) async fn overwrite(
     ctl: &Path,
     memory: &str,
-    (mib, value_bytes): (u64, usize),
+    mib: u64,
+    value_bytes: usize,
     share: f64,
 ) -> Outcome {
     let (cluster, records) = (
-        start(ctl, (1, 1), &["--memory", memory])?,
+        start(ctl, 1, 1, &["--memory", memory])?,
         Records::noise(mib, value_bytes),
     );
     let (bytes, store) = (mib as f64 * MIB, processes(&cluster));
@@ -209,7 +212,7 @@ pub(super) async fn import(ctl: &Path) -> Outcome {
         &["import", &file, "--header=no"],
         &["restore", &backup],
     ] {
-        let cluster = start(ctl, (3, 3), &["--memory=256MiB"])?;
+        let cluster = start(ctl, 3, 3, &["--memory=256MiB"])?;
         let before = cpu_seconds(&cluster)?;
         if puts.is_none() {
             records.fill(&cluster).await?;

@@ -28,7 +28,7 @@ const ROUNDS: usize = 2;
 pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
     let (mut clusters, mut costs) = (Vec::new(), [[f64::INFINITY; 2]; 5]);
     for (at, regions) in REGIONS.into_iter().enumerate() {
-        let mut cluster = start(ctl, (1, 1), &["--memory=2GiB"])?;
+        let mut cluster = start(ctl, 1, 1, &["--memory=2GiB"])?;
         for keys in Vec::from_iter((1..regions).map(|it| key(it * REGION_KEYS))).chunks(64) {
             cluster.json(&format!("region split --wait {}", keys.join(" ")));
         }

@@ -98,7 +98,8 @@ impl Records {
 /// Starts the first `started` of `planned` stores. Regions are neither merged nor split by load.
 pub(super) fn start(
     ctl: &Path,
-    (started, planned): (usize, usize),
+    started: usize,
+    planned: usize,
     flags: &[&str],
 ) -> Outcome<Cluster> {
     let flags = [flags, &["--region-split-qps=0", "--region-split-flow=0"]].concat();

@@ -47,7 +47,7 @@ pub(super) async fn run(placements: &Placements, episodes: &mut Vec<Episode>) ->
         match (what, follower, stores.find(|it| !used.contains(it))) {
             ("split", ..) => split(placements, &[&key], TIMEOUT).await?,
             ("transfer", Some(to), _) => transfer_leader(placements, &key, *to, TIMEOUT).await?,
-            ("move", _, Some(to)) => move_peer(placements, &key, (leader, to), TIMEOUT).await?,
+            ("move", _, Some(to)) => move_peer(placements, &key, leader, to, TIMEOUT).await?,
             // Placement is moving this region itself.
             _ => continue,
         }

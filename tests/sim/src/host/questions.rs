@@ -24,16 +24,20 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn on_read_message(
         &mut self,
         context: &mut Context,
-        received: (StoreId, ReadMessage),
+        from: StoreId,
+        message: ReadMessage,
     ) {
         let Some(running) = &self.running else {
             return;
         };
         let (now, mut events) = (self.local_time(context), Vec::new());
-        let messages =
-            running
-                .directory
-                .on_read_message(received, self.life, || now, |it| events.push(it));
+        let messages = running.directory.on_read_message(
+            from,
+            message,
+            self.life,
+            || now,
+            |it| events.push(it),
+        );
         context.send_read_messages(self.id, messages);
         for event in events {
             self.post(context, event);

@@ -189,7 +189,7 @@ impl<S: StateMachine> Host<S> {
             Work::Synced => self.on_synced(context)?,
             Work::RetryLog => self.retry_log(context)?,
             Work::Post(event) => self.post(context, *event),
-            Work::ReadMessage(received) => self.on_read_message(context, *received),
+            Work::ReadMessage(from, message) => self.on_read_message(context, from, *message),
             Work::FetchEntries(request) => self.fetch_entries(context, request),
             Work::FetchValues(fetch) => self.fetch_values(context, fetch),
             Work::Job(job) => self.flush_for(context, job)?,

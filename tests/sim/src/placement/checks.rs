@@ -160,7 +160,8 @@ impl Member {
         &self,
         context: &mut Context,
         response: &pdpb::TsoResponse,
-        (term, knows_time): (Option<Term>, bool),
+        term: Option<Term>,
+        knows_time: bool,
     ) -> Result<(), String> {
         let last = response.timestamp.unwrap_or_default();
         let last = Timestamp {

@@ -246,8 +246,8 @@ impl Member {
                     self.check(context, &reply).map_err(HostError::Violation)?;
                     context.send_from_placement(self.host.id, to, call, *reply);
                 }
-                TaskResult::Timestamps(to, call, response, leader) => {
-                    self.check_timestamps(context, &response, leader)
+                TaskResult::Timestamps(to, call, response, (term, knows_time)) => {
+                    self.check_timestamps(context, &response, term, knows_time)
                         .map_err(HostError::Violation)?;
                     context.send_from_placement(
                         self.host.id,

@@ -19,7 +19,8 @@ impl Store {
     pub(crate) fn on_call(
         &mut self,
         context: &mut Context,
-        (to, listener): (StoreId, Listener),
+        to: StoreId,
+        listener: Listener,
         packet: Packet,
     ) -> Result<(), HostError> {
         if let Some(life) = &mut self.life {

@@ -17,6 +17,14 @@ use tinykv_isolation::history::{Action, Transaction, TransactionStatus, Write};
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 const POLLS_MAX: u32 = 20;
 
+/// The start of a transaction.
+#[derive(Clone, Copy)]
+struct Start {
+    /// The time just before the timestamp was requested.
+    begun: Duration,
+    timestamp: u64,
+}
+
 impl Teller {
     /// Repeatedly commits a transaction that predates a region's latest reads, each time the
     /// region's leader or range changes. Runs until the bank closes.
@@ -24,8 +32,8 @@ impl Teller {
         let account = &self.accounts[self.net.random_below(self.accounts.len() as u64) as usize];
         let key = format!("{account}+late");
         while !self.net.is_closing() {
-            let began = (self.net.now(), self.net.timestamp().await);
-            let _may_have_died = self.commit_after_reads(&key, began, POLLS_MAX).await;
+            let start = self.start_now().await;
+            let _may_have_died = self.commit_after_reads(&key, start, POLLS_MAX).await;
             self.net.sleep(POLL_INTERVAL).await;
         }
         self.history.on_client_finished();
@@ -35,17 +43,22 @@ impl Teller {
     pub(super) async fn race_merges(self, ends: [String; 2]) {
         let [mut key, mut other] = ends.map(|key| format!("{key}+late"));
         while !self.net.is_closing() {
-            let (begun, start) = (self.net.now(), self.net.timestamp().await);
+            let start = self.start_now().await;
             // After this commit, the other key's leader needs no new timestamp for its term or for
             // `start`. Only a merge can make it ask for one.
-            let later = (self.net.now(), self.net.timestamp().await);
+            let later = self.start_now().await;
             let _may_have_died = self.commit_after_reads(&other, later, 0).await;
-            let _may_have_died = self
-                .commit_after_reads(&key, (begun, start), POLLS_MAX)
-                .await;
+            let _may_have_died = self.commit_after_reads(&key, start, POLLS_MAX).await;
             std::mem::swap(&mut key, &mut other);
         }
         self.history.on_client_finished();
+    }
+
+    async fn start_now(&self) -> Start {
+        Start {
+            begun: self.net.now(),
+            timestamp: self.net.timestamp().await,
+        }
     }
 
     /// Tests that a transaction that started before a former leader's reads commits after them
@@ -53,9 +66,13 @@ impl Teller {
     async fn commit_after_reads(
         &self,
         key: &str,
-        (begun, start): (Duration, u64),
+        start: Start,
         watches_max: u32,
     ) -> Result<(), CallFailed> {
+        let Start {
+            begun,
+            timestamp: start,
+        } = start;
         let before = self.read(key, start).await?;
         for _ in 0..watches_max {
             self.net.sleep(POLL_INTERVAL).await;

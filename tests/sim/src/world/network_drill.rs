@@ -120,11 +120,10 @@ impl World {
                 bytes_per_s: THIN_BYTES_PER_S,
                 ..Conditions::HEALTHY
             }));
-            for link in stores
-                .iter()
-                .flat_map(|from| stores.map(|to| (from.0, to.0)))
-            {
-                network.enqueue(link, VALUE_BYTES, now);
+            for from in stores {
+                for to in stores {
+                    network.enqueue(from.0, to.0, VALUE_BYTES, now);
+                }
             }
             return Ok(());
         }

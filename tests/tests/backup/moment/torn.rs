@@ -327,6 +327,6 @@ async fn move_leader_away(cluster: &Cluster, key: &str) {
     let has_no_voter = |id| peers.iter().take(3).all(|peer| peer.store_id != id);
     let to = stores.find(|it| has_no_voter(it.id)).expect("a store").id;
     let placements = cluster.placements();
-    let moved = operator::move_peer(&placements, key, (from, to), PATIENCE);
+    let moved = operator::move_peer(&placements, key, from, to, PATIENCE);
     moved.await.expect("it moves");
 }
