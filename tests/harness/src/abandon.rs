@@ -24,7 +24,7 @@ pub const PRIMARY: &str = "k050";
 pub const SECONDARY: &str = "k150";
 
 /// The deadline of one call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Prewrites `theirs` to a key, with a lock that expires `life` after `start`.
 pub async fn lock(cluster: &Cluster, start: Timestamp, key: &'static str, life: Duration) {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::{Cluster, Site};
 
 /// Timeout for a line of output. The first progress line follows the writing of all keys.
-const LINE_TIMEOUT: Duration = Duration::from_secs(120);
+const LINE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A benchmark that runs until it is stopped or dropped. It leaves its keys in the cluster.
 #[derive(Debug)]

@@ -63,9 +63,9 @@ use tellers::Tellers;
 use topology::Topology;
 
 /// Timeout for the cluster to become fully replicated, before and after the faults.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(120);
+const REPLICATION_TIMEOUT: Duration = Duration::from_mins(2);
 /// Timeout for the initial splits.
-const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
+const SPLIT_TIMEOUT: Duration = Duration::from_mins(1);
 /// Pause between allocations of timestamps and ids.
 const ALLOCATION_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between attempts to write to a disk that was full.
@@ -73,7 +73,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A nemesis that has not met its targets in time continues for up to its planned duration plus
 /// this margin.
-const OVERTIME_MAX: Duration = Duration::from_secs(60);
+const OVERTIME_MAX: Duration = Duration::from_mins(1);
 /// A timestamp that is this far ahead of the wall clock indicates a clock jump.
 const AHEAD_MS_MIN: u64 = 30_000;
 

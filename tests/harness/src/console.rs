@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Cluster, Node};
 
 /// Timeout for the cluster to reach an expected state.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 impl Cluster {
     /// Starts one placement member and the first `stores` stores, and waits until all are up and
@@ -71,7 +71,7 @@ impl Cluster {
             "{arguments:?}: {output:?}\n{}",
             logs()
         );
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        String::from_utf8_lossy_owned(output.stdout)
     }
 
     /// Runs a command that must succeed and parses its output as JSON. `line` is split into

@@ -11,10 +11,10 @@ use crate::operator::split;
 use crate::{Cluster, pause_between_polls, scenario};
 
 /// Timeout of one test.
-pub const TIME_LIMIT: Duration = Duration::from_secs(180);
+pub const TIME_LIMIT: Duration = Duration::from_mins(3);
 
 /// Timeout for a cluster to reach an expected state.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Environment variable with the path of a Python that has the clients installed. CI creates one.
 pub const PYTHON: &str = "TINYKV_TEST_PYTHON";

@@ -23,7 +23,7 @@ pub const NO_LOAD_SPLITS: [&str; 4] = ["--region-split-qps", "0", "--region-spli
 /// a coarse layout can be refined into an even one.
 const CELLS: u64 = 1_000;
 /// Timeout of one step.
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// The regions that hold a benchmark's keys.
 #[derive(Debug)]

@@ -26,7 +26,7 @@ const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 /// The variable that names a Python with PyYAML.
 const PYTHON: &str = "TINYKV_TEST_PYTHON";
 /// Timeout for an expected state.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 /// Interval between checks for an expected state.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -47,7 +47,7 @@ pub async fn start(program: &str, dir: &Path, address: &str) -> Child {
             look.tick().await;
         }
     };
-    timeout(Duration::from_secs(60), ready)
+    timeout(Duration::from_mins(1), ready)
         .await
         .expect("it gets ready");
     server

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout for a reply. It exceeds all of the store's deadlines.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A reply from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]

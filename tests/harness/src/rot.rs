@@ -11,7 +11,7 @@ use crate::health::overview;
 use crate::{Cluster, Node};
 
 /// Timeout for a repair.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+const REPAIR_TIMEOUT: Duration = Duration::from_mins(2);
 /// Interval between polls of the cluster's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -53,10 +53,10 @@ use super::health::wait_until_replicated;
 use super::{Cluster, Node};
 
 /// Timeout for a cluster to become fully replicated.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLICATION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Timeout for a process to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Starts one placement member and three stores, and waits until the cluster is fully replicated.
 async fn replicated_cluster(binary: &Path) -> Result<Cluster, String> {

@@ -33,7 +33,7 @@ pub(crate) fn run_with_input(
     }
     let output = child.wait_with_output().map_err(failed)?;
     if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        Ok(String::from_utf8_lossy_owned(output.stdout))
     } else {
         Err(format!(
             "{} ended with {}: {}",

@@ -35,7 +35,7 @@ const PACED_GETS: &str = "get --rate 1000 --distribution uniform";
 /// virtual machine can change by a third between two measurements.
 const PAIRS: usize = 5;
 /// Timeout for a restarted store to become healthy.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A measurement. Unless it says otherwise, it has three stores, one region, 64 callers and values
 /// of 100 bytes.

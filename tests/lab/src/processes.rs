@@ -11,7 +11,7 @@ use tokio::time::{Instant, interval};
 use tinykv_harness::Site;
 
 /// Timeout for a system to respond after it starts.
-const START_TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIME_MAX: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A callback that receives the command lines of third-party programs.

@@ -13,7 +13,6 @@ mod site;
 mod standby;
 mod storage;
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -172,7 +171,7 @@ impl Archives {
 
     /// Runs one coordinator after the other. Some stall instead of crashing, and later run beside the next.
     async fn coordinate(&self) {
-        let mut stalled = None::<BoxFuture<'_, Infallible>>;
+        let mut stalled = None::<BoxFuture<'_, !>>;
         loop {
             let mut current = Coordinator::new(self, TIMING).run();
             let turn = async {

@@ -20,7 +20,7 @@ pub(super) use self::syscalls::{Syscall, Syscalls};
 pub(super) use self::tasks::Tasks;
 
 /// Maximum duration of a sleep.
-const SLEEP_MAX: Duration = Duration::from_secs(3600);
+const SLEEP_MAX: Duration = Duration::from_hours(1);
 
 /// The tasks of one lifetime of a process, and their pending requests, calls and timers.
 pub(super) struct Runtime<S: StateMachine> {

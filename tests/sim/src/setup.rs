@@ -34,7 +34,7 @@ impl Profile {
         match self {
             Profile::Quick => Duration::from_secs(6),
             Profile::Long => Duration::from_secs(30),
-            Profile::Three => Duration::from_secs(60),
+            Profile::Three => Duration::from_mins(1),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::Placements;
 
 const RESOLVED_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of a call, and for catching up after the last fault.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 /// The watcher is replaced after one in this many batches.
 const RESUME_ONE_IN: u64 = 50;
 

@@ -14,7 +14,7 @@ use super::ctl::Ctl;
 const VALUE_BYTES_MAX: usize = 100;
 
 /// Keys that expire within this time are left out, because two copies are not read at the same moment.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
+const EXPIRY_MARGIN: Duration = Duration::from_mins(1);
 
 /// A restore may delay an expiry by 10 s, and placement's time may be 3 s ahead.
 const EXPIRY_DIFFERENCE_MAX: Duration = Duration::from_secs(13);

@@ -23,7 +23,7 @@ use super::ctl::Ctl;
 use super::load::{History, PREFIX};
 
 /// Timeout for the first position, and for catching up after the last fault.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 /// The life of the first process in those phases. Each later one lives twice as long.
 const FIRST_LIFETIME: Duration = Duration::from_millis(250);
 /// The tool's exit code if the cluster is unreachable.

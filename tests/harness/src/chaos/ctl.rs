@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::{Cluster, Placements, Site};
 
 /// The time for which a command is repeated. It covers many faults in a row.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(300);
+const RETRY_TIME_MAX: Duration = Duration::from_mins(5);
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 

@@ -41,6 +41,6 @@ impl RedisClient {
             .await
             .map_err(|it| it.to_string())?;
         let count = String::from_utf8_lossy(&output.stdout).trim().parse();
-        count.map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())
+        count.map_err(|_| String::from_utf8_lossy_owned(output.stderr))
     }
 }

@@ -25,7 +25,7 @@ pub(super) const ACCOUNT_SUFFIX: &str = "~account";
 const TELLERS: u64 = 4;
 /// Call timeouts during fault injection and during the final audit, respectively.
 pub(super) const DEADLINE: Duration = Duration::from_secs(3);
-pub(super) const AUDIT_DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const AUDIT_DEADLINE: Duration = Duration::from_mins(1);
 
 /// The running transaction clients. Dropping this value aborts them.
 pub(super) struct Tellers {

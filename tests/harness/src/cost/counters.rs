@@ -9,7 +9,7 @@ use tokio::time::{Instant, interval};
 use crate::{Cluster, http};
 
 /// The timeout and the polling interval of [`Cluster::until_metric`].
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The metrics of several processes, each with the time at which it was fetched.

@@ -32,7 +32,7 @@ const SLOW_READERS: usize = 48;
 /// Duration of each kind of overload.
 const OVERLOAD_TIME: Duration = Duration::from_secs(8);
 /// Timeout for the workload.
-const TIME_MAX: Duration = Duration::from_secs(600);
+const TIME_MAX: Duration = Duration::from_mins(10);
 
 /// The results of the container scenario.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -27,7 +27,7 @@ const CLIENTS_PER_PORT: usize = 300;
 /// Delay before a rejected client reconnects.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for all writes to complete.
-const WRITES_TIME_MAX: Duration = Duration::from_secs(600);
+const WRITES_TIME_MAX: Duration = Duration::from_mins(10);
 /// Number of writes before the idle clients connect, so that the writers have found every leader.
 const FIRST_WRITES: u64 = 200;
 

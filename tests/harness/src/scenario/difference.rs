@@ -23,7 +23,7 @@ use crate::{Cluster, Node};
 /// Number of acknowledged writes before the first check. Writes continue during that check.
 const WRITES_MIN: u64 = 200;
 /// Timeout for the initial writes, and for all replicas to report their checksums.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 /// Pause before repeating a check in which a replica did not report.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The store whose data is made to diverge.

@@ -29,7 +29,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Duration of the measurements before the join and after the drain.
 const BASELINE_DURATION: Duration = Duration::from_secs(20);
 /// Timeout for rebalancing onto the new store, and for draining the old one.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
+const MOVE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Interval between progress checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of records per batch in the initial load.

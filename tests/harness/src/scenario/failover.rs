@@ -24,7 +24,7 @@ use super::{replicated_cluster, start, wait};
 /// Number of acknowledged writes before the kill, so that the store is busy when it is killed.
 const WARM_UP: u64 = 200;
 /// The scenario fails if a region accepts no write within this time.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 /// The times until regions accepted writes again, in milliseconds, sorted.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -25,7 +25,7 @@ use super::replicated_cluster;
 /// Timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the cluster to become balanced after the last write.
-const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+const BALANCE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Interval between balance checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The largest relative deviation from the mean that counts as balanced.

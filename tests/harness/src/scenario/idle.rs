@@ -24,11 +24,11 @@ use super::replicated_cluster;
 /// Timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the splits, and for the new regions to have leaders and all their replicas.
-const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
+const SPLIT_TIMEOUT: Duration = Duration::from_mins(10);
 /// Idle time before a measurement: twice the default of `--hibernate-after-s`.
-const HIBERNATION_WAIT: Duration = Duration::from_secs(60);
+const HIBERNATION_WAIT: Duration = Duration::from_mins(1);
 /// Duration of the resource usage measurement.
-const MEASUREMENT_TIME: Duration = Duration::from_secs(60);
+const MEASUREMENT_TIME: Duration = Duration::from_mins(1);
 /// Number of hibernating regions that are read, one at a time.
 const FIRST_READS: usize = 200;
 /// Maximum number of writes in flight after the kill.

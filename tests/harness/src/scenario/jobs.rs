@@ -19,7 +19,7 @@ use crate::{Cluster, Node};
 use driver::Driver;
 
 /// Timeout of a split, a transfer or a restart.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A library for job queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]

@@ -21,7 +21,7 @@ use super::start;
 const STORES: usize = 4;
 
 /// Timeout of one split, move or leader transfer.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Timeout of one client call, far longer than a move takes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -30,7 +30,7 @@ const NORMAL_CALLS: usize = 3;
 const NORMAL_FACTOR: u32 = 3;
 
 /// The time after which the wait for normal service ends.
-const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The pause between two calls of the light client.
 const LIGHT_PAUSE: Duration = Duration::from_millis(5);

@@ -28,10 +28,10 @@ const PARTS: usize = 12;
 const DOWNTIME: Duration = Duration::from_millis(700);
 
 /// Timeout of one split, move or leader transfer.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Timeout of an import or export.
-const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
+const RUN_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The results of the packages scenario.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -12,7 +12,7 @@ use super::{replicated_cluster, wait};
 /// Number of acknowledged writes before each kill.
 const WRITES_MIN: u64 = 500;
 /// Timeout for reaching `WRITES_MIN`.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The results of the power scenario.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -33,7 +33,7 @@ const WRITERS: usize = 8;
 /// Timeout of one call, which is the client's default.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one step of the scenario.
-const STEP_TIMEOUT: Duration = Duration::from_secs(180);
+const STEP_TIMEOUT: Duration = Duration::from_mins(3);
 /// The input of the import during one restart arrives in this many pieces, at this interval.
 const PIECES: usize = 20;
 const PIECE_INTERVAL: Duration = Duration::from_millis(50);

@@ -28,7 +28,7 @@ const TRANSACTIONS: u64 = 300;
 const PROGRESS_PER_FAULT: u64 = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout for a split, and for the clients to make progress after a kill.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The results of the transactions scenario.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

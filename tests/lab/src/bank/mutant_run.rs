@@ -11,7 +11,7 @@ use tinykv_mutants::Mutant;
 use super::child::SeedResult;
 
 /// A seed that runs this long counts as hung. A normal seed takes a fraction of a second.
-const SEED_TIME_MAX: Duration = Duration::from_secs(60);
+const SEED_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The parameters for testing one mutant.
 #[derive(Clone, Debug)]

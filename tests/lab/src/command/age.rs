@@ -23,9 +23,9 @@ const VISIT_DAYS: usize = 5;
 /// Maximum ratio of a figure in the last third to the same in the middle third.
 const GROWTH_MAX: f64 = 1.2;
 /// Time for which the cluster rests after each third, before and while its idle CPU time is measured.
-const REST_TIMES: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(15)];
+const REST_TIMES: [Duration; 2] = [Duration::from_mins(1), Duration::from_secs(15)];
 /// Time limit for a drain, and for shrinking after the last deletion.
-const TIME_MAX: Duration = Duration::from_secs(600);
+const TIME_MAX: Duration = Duration::from_mins(10);
 /// The number of regions that never merge.
 const FIRST_REGIONS: f64 = 6.0;
 

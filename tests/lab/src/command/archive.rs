@@ -115,7 +115,7 @@ async fn idle(regions: u64, time: Duration) -> Outcome<()> {
     let mut cluster = start().await?;
     cluster.json("config set leader_settle_ms 86400000");
     let keys = Vec::from_iter((0..regions).map(|it| Bytes::from(format!("idle/{it:08}"))));
-    split_in_batches(&cluster.placements(), &keys, Duration::from_secs(600)).await?;
+    split_in_batches(&cluster.placements(), &keys, Duration::from_mins(10)).await?;
     scenario::wait(&mut cluster).await?;
     let cpu = || -> Outcome<Duration> {
         cluster

@@ -50,7 +50,7 @@ async fn run(args: Args) -> Outcome<()> {
     let client = RawClient::new(
         &cluster.placements(),
         Options {
-            deadline: Duration::from_secs(120),
+            deadline: Duration::from_mins(2),
         },
     );
     let mib = args.mib;

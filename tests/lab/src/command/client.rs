@@ -59,7 +59,7 @@ async fn run(args: Args) -> Outcome<()> {
         cluster.kill(store)?;
         sleep(ROUND_TIME).await;
         cluster.start(store)?;
-        wait_until_healthy(address, Duration::from_secs(60)).await?;
+        wait_until_healthy(address, Duration::from_mins(1)).await?;
         scenario::wait(&mut cluster).await?;
     }
     try_join_all(locks.iter().map(|it| it.write(WriteBatch::new()))).await?;

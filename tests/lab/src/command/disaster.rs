@@ -17,7 +17,7 @@ use load::{Load, now_ms};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-const STEP_TIME_MAX: Duration = Duration::from_secs(60);
+const STEP_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// Each separates keys that one transaction or script writes together.
 const SPLIT_KEYS: [&str; 3] = ["bank/5", "bull:jobs:m", "pair/m"];

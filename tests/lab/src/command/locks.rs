@@ -23,7 +23,7 @@ const LOCK_TTL: Duration = Duration::from_secs(3);
 const WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// The deadline of a call, well above [`WAIT_MAX`].
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 /// Abandons transactions in the middle of their commits, and fails if their locks block others for
 /// more than 8 s (C6).

@@ -117,7 +117,7 @@ async fn start(args: &Args, groups: &[ControlGroup], stores: usize) -> Outcome<C
     }
     cluster.start(Node::Placement(0))?;
     (0..stores).try_for_each(|number| cluster.start(Node::Store(number)))?;
-    health::wait_until_replicated(&cluster.placements(), stores, Duration::from_secs(60)).await?;
+    health::wait_until_replicated(&cluster.placements(), stores, Duration::from_mins(1)).await?;
     Ok(cluster)
 }
 

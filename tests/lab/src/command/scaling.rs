@@ -151,7 +151,7 @@ async fn start(regions: u32) -> Outcome<Cluster> {
     split_in_batches(
         &cluster.placements(),
         &Vec::from_iter((1..regions).map(border)),
-        Duration::from_secs(120),
+        Duration::from_mins(2),
     )
     .await?;
     Ok(cluster)

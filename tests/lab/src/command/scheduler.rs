@@ -10,7 +10,7 @@ use crate::program;
 use crate::scheduler::{DOWN_AFTER, Model, ZONES};
 
 /// The simulated time after which a repair counts as stuck.
-const REPAIR_TIME_MAX: Duration = Duration::from_secs(3_600);
+const REPAIR_TIME_MAX: Duration = Duration::from_hours(1);
 
 /// The simulated time of each other phase.
 const PHASE_TIME: Duration = Duration::from_secs(10);

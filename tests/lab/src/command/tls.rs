@@ -63,7 +63,7 @@ async fn run(args: Args) -> Outcome<()> {
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(Duration::from_secs(60), whole).await?;
+        timeout(Duration::from_mins(1), whole).await?;
     }
     ctl(&secured, "user add admin admin --cluster")?;
     ctl(&secured, "auth enable")?;

@@ -4,7 +4,6 @@
 //! through the codec. There are no sockets, and time is simulated, so every run does the same work.
 
 use std::assert_matches;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -215,7 +214,7 @@ impl Store {
         let reader = LsmReader::new(self.engine.lsm(), &|_, _| false);
         let mut effects = self.shard.run_once(&mut network.inboxes[at], now, &reader);
         let (mut replies, mut log_write) = (0, None);
-        let Ok(()) = effects.execute::<Infallible>(|effect| {
+        let Ok(()) = effects.execute::<!>(|effect| {
             match effect {
                 Effect::Send(messages) => network.send(messages),
                 Effect::Write(batch) => drop(self.engine.write(batch).expect("applied")),

@@ -89,7 +89,7 @@ fn client(count: u32, call: impl AsyncFn(&RawClient) -> Result<(), Error>) {
     let client = RawClient::new(
         &cluster.placements(),
         Options {
-            deadline: Duration::from_secs(60),
+            deadline: Duration::from_mins(1),
         },
     );
     let repeat = async |count| {

@@ -47,7 +47,7 @@ pub(super) async fn outage(
     sleep(Duration::from_secs(4)).await;
     settle(&processes(&cluster)).await?;
     let overview =
-        health::wait_until_replicated(&cluster.placements(), 3, Duration::from_secs(600)).await?;
+        health::wait_until_replicated(&cluster.placements(), 3, Duration::from_mins(10)).await?;
     let applied = metric(&cluster, 2, "bytes_in_total").await? / MIB;
     println!(
         "  {} regions; {applied:.0} MiB applied and compacted after {:.0?}",
@@ -115,7 +115,7 @@ pub(super) async fn moves(ctl: &Path, report: &mut Report) -> Outcome {
 
 /// Leaves each moved region's neighbours on the first store, which is the worst case.
 async fn move_every_second_region(cluster: &Cluster, keys: u64) -> Outcome {
-    let (placements, limit) = (cluster.placements(), Duration::from_secs(120));
+    let (placements, limit) = (cluster.placements(), Duration::from_mins(2));
     cluster.poll_until(&["store", "list"], |it| it.matches("\"up\"").count() == 2);
     let stores = cluster.json("store list");
     let (from, to) = stores[0]["id"]

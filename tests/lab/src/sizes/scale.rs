@@ -34,7 +34,7 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
         }
         // Filling a memtable flushes the states of all regions.
         let client =
-            tinykv_harness::load::client(&cluster.placements(), Duration::from_secs(60)).await?;
+            tinykv_harness::load::client(&cluster.placements(), Duration::from_mins(1)).await?;
         while metric(&cluster, 0, "flushes_total").await? < 1.0 {
             client.put("a", vec![0; 1 << 20]).await?;
         }

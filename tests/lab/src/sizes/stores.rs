@@ -83,7 +83,7 @@ impl Records {
 
     async fn put(&self, cluster: &Cluster, numbers: &mut dyn Iterator<Item = u64>) -> Outcome {
         let (client, mut random) = (
-            load::client(&cluster.placements(), Duration::from_secs(120)).await?,
+            load::client(&cluster.placements(), Duration::from_mins(2)).await?,
             Prng::new(2),
         );
         let pairs = stream::iter(numbers).map(|it| (key(it).into(), self.value(&mut random)));

@@ -14,7 +14,7 @@ use super::{Episode, Outcome};
 /// The regions at the start, and so while the peak rate is measured.
 const REGIONS: u64 = 8;
 const PAUSE: Duration = Duration::from_secs(10);
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Splits the keys into their first regions.
 pub(super) async fn prepare(placements: &Placements) -> Outcome<()> {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::Failure;
 
 /// Timeout of one step.
-pub(super) const LIMIT: Duration = Duration::from_secs(120);
+pub(super) const LIMIT: Duration = Duration::from_mins(2);
 /// Size of each value of a flood.
 const FLOOD_VALUE_BYTES: u64 = 64 << 10;
 

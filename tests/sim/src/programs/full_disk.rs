@@ -19,7 +19,7 @@ const DELETED_KEYS: usize = 16;
 /// The time for which writes must be refused before the disks count as full.
 const FULL_AFTER: Duration = Duration::from_secs(3);
 /// Time limits for filling the disks, for one delete, and for the return of writes.
-const FILL_TIME_MAX: Duration = Duration::from_secs(120);
+const FILL_TIME_MAX: Duration = Duration::from_mins(2);
 const DELETE_TIME_MAX: Duration = Duration::from_secs(30);
 const RESUME_TIME_MAX: Duration = Duration::from_secs(40);
 

@@ -45,7 +45,7 @@ const FAULTS: [&str; 14] = [
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limit from the loss to the start of the new group.
-const REBUILD_TIMEOUT: Duration = Duration::from_secs(60);
+const REBUILD_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The time for which faults continue after that start.
 const AFTERMATH: Duration = Duration::from_secs(3);

@@ -22,7 +22,7 @@ const SEEDS_PER_DRILL: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limit for one repair.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
+const REPAIR_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The directory of a store's tables.
 const TREE: &str = "data/lsm";

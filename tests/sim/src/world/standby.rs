@@ -119,7 +119,7 @@ impl World {
         let start = if random.chance(2) {
             Duration::ZERO
         } else {
-            Duration::from_secs(60)
+            Duration::from_mins(1)
         };
         standby.context.schedule.next(start);
         standby.safety_until += start;

@@ -24,7 +24,7 @@ const SEEDS_PER_DRILL: u64 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(37);
 
 /// Time limit for the recovery from one blow.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
+const REPAIR_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The number of checks that may find no frame for a blow, before it is left out.
 const ATTEMPTS_MAX: u32 = 100;

@@ -17,7 +17,7 @@ use super::World;
 /// The interval between checks of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for the repairs of one round.
-const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
+const ROUND_TIME_MAX: Duration = Duration::from_mins(1);
 /// The number of other faults in each round. Without an end, they could starve the repairs.
 const FAULTS_PER_ROUND: u64 = 12;
 

@@ -17,7 +17,7 @@ use crate::health::{overview, wait_until_healthy};
 use crate::{Node, scenario};
 
 /// The operator works through the list of tasks once in this time, and at least once in a run.
-const CYCLE_TIME: Duration = Duration::from_secs(900);
+const CYCLE_TIME: Duration = Duration::from_mins(15);
 
 /// A standby whose data is older than this is not ready for a switch.
 const CUT_AGE_MS_MAX: u64 = 15_000;
@@ -277,5 +277,5 @@ async fn change_role(ctl: &Ctl, line: &str, role: &str) -> Result<(), String> {
         return Ok(());
     };
     let status = ctl.state("archive status").await?;
-    (status["role"] == role).then_some(()).ok_or(problem)
+    (status["role"] == role).ok_or(problem)
 }

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A key with the short time to live expires during the run, and one with the long time does not.
 const SHORT_TTL: Duration = Duration::from_secs(3);
-const LONG_TTL: Duration = Duration::from_secs(86_400);
+const LONG_TTL: Duration = Duration::from_hours(24);
 /// A key with the short time to live must be gone this long after its acknowledgement.
 const EXPIRED_AFTER: Duration = Duration::from_secs(30);
 

@@ -12,7 +12,7 @@ use crate::chaos::load::{PARTS, probe_key};
 use crate::health::{leading_member, store_of};
 
 /// The run fails if the cluster has not routed around the faulty disk within this time.
-const TIME_MAX: Duration = Duration::from_secs(60);
+const TIME_MAX: Duration = Duration::from_mins(1);
 
 /// Duration of an fsync on a slow disk. A write that avoids the disk takes less time.
 const SLOW_SYNC_TIME: Duration = Duration::from_millis(400);

@@ -16,7 +16,7 @@ use super::injection::Injection;
 /// Timeout for the store to exit. A store that takes writes reaches the failing fsync much sooner.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for replacing all replicas of a store.
-const REPLACE_TIMEOUT: Duration = Duration::from_secs(120);
+const REPLACE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Interval between polls of the cluster's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The exit code after a failed fsync.

@@ -36,7 +36,7 @@ const SPIN: &str =
     "local sum = 0 for n = 1, ARGV[1] do sum = sum + n end return redis.call('INCR', KEYS[1])";
 
 /// Timeout of a leader transfer.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]

@@ -24,7 +24,7 @@ const RAW: [(&str, usize); 2] = [("", VALUE_BYTES), ("-large", 64 << 10)];
 const VERSIONED: [(&str, usize); 2] = [("inline", VALUE_BYTES), ("long", 16 << 10)];
 /// Number of values in one transaction or collection.
 const GROUP_VALUES: usize = 128;
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 
 pub(super) struct Workload {
     raw: RawClient,

@@ -22,7 +22,7 @@ use crate::program::require;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-const LONG_TTL: Duration = Duration::from_secs(3600);
+const LONG_TTL: Duration = Duration::from_hours(1);
 const SHORT_TTL: Duration = Duration::from_millis(200);
 
 /// Returns the data of all jobs, after checking that each is in exactly one state.

@@ -18,7 +18,7 @@ use tinykv_harness::operator::split;
 use tinykv_harness::{Cluster, Node, ProcessConfig, free_ports};
 
 const STORES: usize = 3;
-const START_TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIME_MAX: Duration = Duration::from_mins(1);
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Number of keys per transaction during the preload.

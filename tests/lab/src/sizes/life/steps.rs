@@ -24,8 +24,8 @@ use crate::sizes::stores::{processes, settle};
 const STORES: usize = 3;
 
 /// Timeout of a step, and of a call of the load.
-const STEP_TIME_MAX: Duration = Duration::from_secs(3_600);
-const CALL_TIME_MAX: Duration = Duration::from_secs(120);
+const STEP_TIME_MAX: Duration = Duration::from_hours(1);
+const CALL_TIME_MAX: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Regions have stopped moving once there was no operator for this long.
