@@ -19,8 +19,8 @@ fn nodejs_redis_clients_work() {
     let probe = "for (const it of ['ioredis', 'redis', '@valkey/valkey-glide']) require(it)";
     if !node(&["-e", probe]).is_ok_and(|output| output.status.success()) {
         let how = format!(
-            "not found; npm install --prefix DIR ioredis@5 redis@5 @valkey/valkey-glide@2, and \
-             {MODULES}=DIR/node_modules"
+            "not found; run .ci/node/install, and set {MODULES} to the absolute path of \
+             target/tools/node/node_modules"
         );
         return skip("the clients for Node.js", &how);
     }
