@@ -81,8 +81,6 @@ pub(super) struct Host<S: StateMachine> {
     pub(super) withholds_one_in: u64,
     /// The number of shards.
     pub(super) shard_count: usize,
-    /// The true time from which the cluster version allows support, if it ever does.
-    pub(super) supports_from: Option<Duration>,
     /// The highest version that each region has reached on this host, including versions lost in a
     /// crash.
     versions: BTreeMap<GroupId, u64>,
@@ -258,7 +256,6 @@ impl<S: StateMachine> Host<S> {
             config,
             withholds_one_in: 0,
             shard_count: 1,
-            supports_from: None,
             versions: BTreeMap::new(),
             resolver: None,
             small_disk: None,

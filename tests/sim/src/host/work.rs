@@ -210,9 +210,6 @@ impl<S: StateMachine> Host<S> {
         let thread = &mut running.shards.threads[number];
         thread.shard.set_store_stalled(is_stalled);
         thread.run_scheduled = false;
-        if self.supports_from.is_some_and(|from| from <= context.now()) {
-            thread.shard.set_uses_support();
-        }
         let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
         let lost = |event: &Event| matches!(event, Event::StoreLost(_));
         let was_hibernating = thread.shard.hibernating_count();

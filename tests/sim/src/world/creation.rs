@@ -153,8 +153,7 @@ impl World {
         self
     }
 
-    /// Lets the clients read at followers if the seed does. Without placement, the cluster version is too
-    /// low for that.
+    /// Lets the clients read at followers if the seed does. Only seeds with placement do.
     fn with_replica_reads(mut self, seed: u64) -> World {
         if focus::reads_at_followers(seed) && !self.members.is_empty() {
             let mut random = Prng::new(!seed);
@@ -279,7 +278,7 @@ pub(super) fn store_host(
     if setup.allows("shards") {
         host.shard_count = size.shards;
     }
-    host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
+    host.config.uses_support = size.uses_support && setup.allows("support");
     host
 }
 

@@ -1,7 +1,5 @@
 //! The size of a seed's cluster.
 
-use std::time::Duration;
-
 use tinykv_env::Prng;
 
 use super::super::setup::Profile;
@@ -28,8 +26,8 @@ pub(super) struct Size {
     pub(super) withholds_one_in: u64,
     /// The number of shards of each store.
     pub(super) shards: usize,
-    /// The time from which stores support each other: never, from the start, or after an upgrade.
-    pub(super) supports_from: Option<Duration>,
+    /// Whether stores support each other. Without support their leases work like placement's.
+    pub(super) uses_support: bool,
 }
 
 impl Size {
@@ -56,7 +54,7 @@ impl Size {
                 hibernate_after: None,
                 withholds_one_in: 20,
                 shards: 1,
-                supports_from: Some(Duration::ZERO),
+                uses_support: true,
             };
         }
         let stores = match random.below(10) {
@@ -86,11 +84,17 @@ impl Size {
             hibernate_after,
             withholds_one_in: 4 * random.below(2),
             shards: *random.pick(&[1, 1, 2, 4]).unwrap_or(&1),
-            supports_from: match random.below(4) {
-                0 => None,
-                1 => Some(Duration::from_millis(random.below(8_000))),
-                _ => Some(Duration::ZERO),
-            },
+            uses_support: draw_support(random),
         }
     }
+}
+
+/// Chooses support for three seeds in four.
+fn draw_support(random: &mut Prng) -> bool {
+    let choice = random.below(4);
+    if choice == 1 {
+        // The seeds of the gate and of the bug bank were chosen with this draw in their sequence.
+        random.below(8_000);
+    }
+    choice != 0
 }
