@@ -3,6 +3,7 @@
 use tinykv_placement::convert::region_from_proto;
 use tinykv_placement::schedule::Rule;
 use tinykv_placement::timestamps::Timestamp;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::{pdpb, placement};
 use tinykv_raft::{GroupId, Term};
 
@@ -28,7 +29,7 @@ impl Member {
         }
     }
 
-    /// Checks a leader's routes and peer addresses. Called on every tick.
+    /// Checks a leader's routes, peer addresses and cluster version. Called on every tick.
     pub(super) fn check_leadership(&mut self, context: &mut Context) -> Result<(), String> {
         let Some(life) = &mut self.life else {
             return Ok(());
@@ -53,6 +54,14 @@ impl Member {
         }
         self.check_peers_are_known()?;
         let state = self.state.read();
+        // Every simulated cluster is new, and no fault during its founding may lower its version.
+        let version = state.cluster_version();
+        if version != CLUSTER_VERSION_MAX {
+            return Err(format!(
+                "member {} leads a new cluster at version {version}",
+                self.host.id
+            ));
+        }
         context.invariants.placement.on_routes(&state, self.host.id)
     }
 
