@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Holds the workspace against its rules: who may depend on whom, licences, what cores may not name,
-what can be published, and the order of modules.
+what can be published, the order of modules, and that no code is kept for old programs.
 
 Reads `cargo metadata` and the sources; installs nothing. Exits 1 with one line per breach.
 """
@@ -164,13 +164,26 @@ def unpublishable(package, packages):
             yield f"it depends on {dependency['name']} without a version"
 
 
+def code_for_old_programs():
+    """Yields the modules named `legacy`, and the gates of cluster versions below the newest."""
+    for folder in module_order.SOURCES:
+        for path in sorted(pathlib.Path(folder).rglob("legacy.rs")):
+            yield f"{path}: name the module for what it does, or delete it"
+    version = pathlib.Path("store/process/src/version.rs").read_text()
+    newest = int(re.search(r"const CLUSTER_VERSION_MAX: u32 = (\d+);", version)[1])
+    gates = pathlib.Path("proto/keys/src/cluster_version.rs")
+    for name, number in re.findall(r"const (\w+): u32 = (\d+);", gates.read_text()):
+        if int(number) < newest:
+            yield f"{gates}: {name} is below version {newest}; delete it and its checks"
+
+
 def main():
     host = re.search(r"host: (\S+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
     metadata = json.loads(subprocess.check_output(
         ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", host]))
     packages = {package["id"]: package for package in metadata["packages"]}
     resolve = {node["id"]: node for node in metadata["resolve"]["nodes"]}
-    breaches = list(module_order.breaches())
+    breaches = [*module_order.breaches(), *code_for_old_programs()]
     for member in metadata["workspace_members"]:
         name = packages[member]["name"]
         if name not in EDGES:
