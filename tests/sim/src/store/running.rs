@@ -15,6 +15,7 @@ use tinykv_process::failure::Failure;
 use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::FatalHandler;
+use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
@@ -85,6 +86,10 @@ impl RunningStore {
         context: &Context,
     ) -> RunningStore {
         let (syscalls, record) = (Arc::new(Syscalls::default()), host.directory().record());
+        // A real store waits for such a version before it starts. Heartbeats bring the newest one.
+        record
+            .adopt_version(CLUSTER_VERSION_MIN)
+            .expect("that disk has no faults");
         let platform = Arc::new(SimPlatform {
             syscalls: Arc::clone(&syscalls),
             env: host.computer.system.clone(),
@@ -126,13 +131,19 @@ impl RunningStore {
         let reporting = RegionsContext::new(reporting, Arc::default());
         let shares = Shares::from_budget(MEMORY_BYTES);
         let memory = MemoryMonitor::new(&shares);
-        let memories = (&shares, memory.clone());
         let backlog = if context.has_tight_limits {
             TIGHT_BACKLOG
         } else {
             BacklogRule::STANDARD
         };
-        let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories, backlog);
+        let calls = Calls::new(
+            platform.clone(),
+            &reporting,
+            Stop::new(),
+            &shares,
+            memory.clone(),
+            backlog,
+        );
         let mut options = context
             .units
             .map_or_else(UnitOptions::default, UnitSettings::options);
