@@ -5,7 +5,6 @@ use tinykv_client::PutOptions;
 
 use super::*;
 use crate::cluster::keyspace::Keyspace;
-use crate::plan::legacy::LegacyCall;
 
 fn get(key: &str) -> Call {
     Call::Get(Bytes::from(key.to_owned()))
@@ -18,6 +17,10 @@ fn set(key: &str) -> Call {
         options: PutOptions::default(),
         counted: false,
     }
+}
+
+fn set_many(keys: Vec<Bytes>) -> Call {
+    Call::SetMany(keys.into_iter().map(|key| (key, Bytes::new())).collect())
 }
 
 fn scan() -> Call {
@@ -152,7 +155,7 @@ fn immediate_replies_wait_for_earlier_commands() {
 fn one_command_may_name_a_key_twice() {
     let twice = vec![Bytes::from_static(b"a"), Bytes::from_static(b"a")];
     let mut pipeline = pipeline(vec![
-        Call::Legacy(LegacyCall::Remove(twice.clone())),
+        set_many(twice.clone()),
         Call::GetMany(twice),
         set("a"),
     ]);
@@ -200,7 +203,7 @@ fn any_call() -> impl Strategy<Value = Call> {
         4 => key().prop_map(|key| get(&key)),
         4 => key().prop_map(|key| set(&key)),
         2 => keys().prop_map(Call::GetMany),
-        2 => keys().prop_map(|keys| Call::Legacy(LegacyCall::Remove(keys))),
+        2 => keys().prop_map(set_many),
         1 => Just(Call::Count(Keyspace::All)),
     ]
 }

@@ -1,23 +1,7 @@
 //! Tests the limits that are checked while a command is planned.
 
-use std::sync::Arc;
-
-use super::words;
-use crate::plan::{Action, Mode, Session, Shared, plan};
-
-fn session() -> Session {
-    let shared = Shared {
-        transaction_bytes_max: 1 << 20,
-        arguments_max: 10_000,
-        ..Shared::default()
-    };
-    Session {
-        mode: Mode::Units,
-        cluster_version: 7,
-        shared: Arc::new(shared),
-        ..Session::default()
-    }
-}
+use super::{session, words};
+use crate::plan::{Action, Session, plan};
 
 /// Plans a command, and returns its error if it has one.
 fn refusal(line: &str, session: &mut Session) -> Option<String> {

@@ -3,6 +3,7 @@ mod costs;
 mod damage;
 mod elements;
 mod events;
+mod options;
 mod payloads;
 mod strings;
 mod units;
