@@ -4,7 +4,7 @@
 //! * [`audit`] describes the calls that the audit log records.
 //! * [`local`] answers short reads from this store's own replicas while they are parsed.
 //! * [`jobs`] executes units, blocking commands and scripts.
-//! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`], [`clients`] and [`legacy`].
+//! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`] and [`clients`].
 
 pub(crate) mod access;
 mod acl;
@@ -17,7 +17,6 @@ mod direct;
 pub(crate) mod flush;
 mod info;
 pub(crate) mod jobs;
-mod legacy;
 pub(crate) mod local;
 pub(crate) mod metrics;
 mod scan;
@@ -29,7 +28,6 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
-use tinykv_keys::cluster_version::{SHARED_CLIENTS_FROM, UNITS_FROM};
 use tinykv_process::memory::MemoryMonitor;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -43,8 +41,7 @@ use crate::discovery::Discovery;
 use crate::limits::{
     ANSWER_BYTES_MAX, BUDGET_BYTES_PER_ARGUMENT, CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX,
 };
-use crate::plan::legacy::MultiMode;
-use crate::plan::{Mode, Shared};
+use crate::plan::Shared;
 use crate::protocol::parser::ARGUMENTS_MAX;
 use crate::pubsub::Hub;
 use consumers::ConsumerQueues;
@@ -56,9 +53,6 @@ use metrics::Metrics;
 
 /// A store's knowledge of its cluster's settings.
 pub trait ClusterSettings: std::fmt::Debug + Send + Sync {
-    /// Returns the cluster version in force, or `None` if the store has never learned it.
-    fn version(&self) -> Option<u32>;
-
     /// Returns the number of replicas of a region, if it is known.
     fn replicas(&self) -> Option<u32>;
 
@@ -102,10 +96,8 @@ pub struct ServerParts {
     pub allows_scripts: bool,
     /// Maximum size of a request to a store.
     pub message_bytes_max: usize,
-    /// The source of the cluster version.
+    /// The source of the cluster's settings.
     pub settings: Arc<dyn ClusterSettings>,
-    /// The execution mode of `EXEC`.
-    pub multi: MultiMode,
     /// Whether commands with several keys are atomic across regions.
     pub is_atomic: bool,
 }
@@ -124,7 +116,6 @@ pub(crate) struct Executor {
     pub(crate) metrics: Metrics,
     env: Arc<dyn Env>,
     flushable: FlushableDatabases,
-    multi: MultiMode,
     /// Maximum size of a reply that this store puts together from several responses.
     reply_bytes_max: usize,
     /// Sends units to their leaders.
@@ -165,14 +156,9 @@ impl Executor {
                 .message_bytes_max()
                 .saturating_sub(MESSAGE_SLACK_BYTES),
             arguments_max: (parts.budget_bytes / BUDGET_BYTES_PER_ARGUMENT).min(ARGUMENTS_MAX),
-            ..Shared::default()
         });
         let scripts = ScriptStore::new(parts.client.clone());
-        let (flush, legacy) = (scripts.flusher(), Arc::clone(&shared));
-        parts.hub.on_flush_scripts(move || {
-            flush();
-            legacy.scripts.clear();
-        });
+        parts.hub.on_flush_scripts(scripts.flusher());
         let queried = Arc::clone(&shared);
         parts.hub.on_query(Box::new(move |words| {
             Query::decode(words).map_or_else(Vec::new, |it| it.answer(&queried.clients))
@@ -189,7 +175,6 @@ impl Executor {
             metrics: Metrics::default(),
             env: parts.env,
             flushable: parts.flushable,
-            multi: parts.multi,
             reply_bytes_max: parts.memory.calls().capacity().min(ANSWER_BYTES_MAX),
             sender,
             scripts,
@@ -209,22 +194,8 @@ impl Executor {
         }
     }
 
-    /// Returns whether the cluster version lets stores exchange information about their clients.
-    fn shares_clients(&self) -> bool {
-        self.settings.version() >= Some(SHARED_CLIENTS_FROM)
-    }
-
     /// Returns the number of the Redis port.
     pub(crate) fn port(&self) -> u16 {
         self.process.port
-    }
-
-    /// Returns the mode for the cluster version in force.
-    pub(crate) fn mode(&self) -> Mode {
-        if self.settings.version() >= Some(UNITS_FROM) {
-            Mode::Units
-        } else {
-            Mode::Legacy
-        }
     }
 }

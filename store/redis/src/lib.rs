@@ -6,8 +6,7 @@
 //! `redis-cli` sets. A point read that this store can answer without waiting bypasses the client,
 //! through [`LocalReads`].
 //!
-//! From cluster version 6 on, all commands on keys but plain reads and puts are [`units`], which the
-//! leaders execute.
+//! All commands on keys but plain reads and puts are [`units`], which the leaders execute.
 //!
 //! # Layers
 //!
@@ -23,8 +22,7 @@
 //! 7. `connection` serves one socket, and orders its commands and replies.
 //! 8. `server` accepts connections.
 //!
-//! The command table and the reply type are those of [`tinykv_types`]. `plan::legacy` and
-//! `execute::legacy` serve cluster versions below 6.
+//! The command table and the reply type are those of [`tinykv_types`].
 //!
 //! # Guarantees
 //!
@@ -69,5 +67,4 @@ pub use cluster::units;
 pub use execute::flush::FlushableDatabases;
 pub use execute::local::{Freshness, LocalReads, RegionVersion, ReplicaPosition, WouldWait};
 pub use execute::{ClusterSettings, ServerParts};
-pub use plan::legacy::MultiMode;
 pub use server::{Listener, RespServer};

@@ -27,9 +27,6 @@ pub(super) const BUDGET_BYTES_PER_ARGUMENT: usize = 1_024;
 /// The part of a message that a transaction leaves for watched keys and grants.
 pub(super) const MESSAGE_SLACK_BYTES: usize = 1 << 20;
 
-/// Maximum time that a new store delays its first connections to learn the cluster version.
-pub(super) const VERSION_WAIT_MAX: Duration = Duration::from_secs(5);
-
 /// Maximum bytes of commands and replies per connection. At the limit, reading pauses and no
 /// further call starts. The replies to in-flight reads are estimated from earlier ones. A single
 /// command or reply may exceed the limit.

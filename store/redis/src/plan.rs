@@ -3,8 +3,7 @@
 //! This module does no I/O. It validates names, argument counts, options and numbers in the same
 //! order as Redis and with the same error messages. The remaining work is a [`Call`].
 //!
-//! A command is `direct`, or has one of the `planners`, or else goes to a leader as a unit. Below
-//! cluster version 6, `legacy` plans it instead.
+//! A command is `direct`, or has one of the `planners`, or else goes to a leader as a unit.
 
 mod call;
 mod described;
@@ -30,10 +29,7 @@ mod server;
 mod tracking;
 mod transaction;
 
-pub(super) mod legacy;
-
 use bytes::Bytes;
-use tinykv_keys::cluster_version::UNITS_FROM;
 use tinykv_types::commands::{Spec, find};
 use tinykv_types::number;
 use tinykv_types::reply::{Protocol, Reply};
@@ -41,14 +37,14 @@ use tinykv_types::reply::{Protocol, Reply};
 use crate::pubsub::Kind;
 
 pub(super) use acl::AclQuery;
-pub(super) use call::{Access, Call, Page, TimeUnit, ValueProperty};
+pub(super) use call::{Access, Call, Page, TimeUnit};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use commands::first_key;
 pub(super) use config::{SLOW_LOG_CAPACITY, SLOW_LOG_THRESHOLD};
 pub(super) use direct::{byte_range, command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, words_memory_bytes};
 pub(super) use server::{CommandStats, Sections, ServerInfo};
-pub(super) use session::{Mode, Session, Shared};
+pub(super) use session::{Session, Shared};
 pub(super) use transaction::WatchedKeys;
 
 /// The name under which the metrics count unknown commands.
@@ -126,36 +122,23 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
     if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
         return (UNKNOWN, Action::Drop);
     }
-    let is_legacy = session.mode == Mode::Legacy;
-    let is_ordinary = !(is_legacy
-        || session.legacy.has_invalid_database
-        || session.backlog.is_some()
-        || session.is_in_subscriber_mode());
+    let is_ordinary = !(session.is_queueing() || session.is_in_subscriber_mode());
     if is_ordinary
         && let Some((name, call)) = direct::plan(words, session.database)
         && !(session.shared.is_atomic && call.has_several_keys())
     {
         return (name, Action::Call(call));
     }
-    let planned = find(name).and_then(|spec| match session.mode {
-        Mode::Legacy => Some((spec.name, legacy::plan(spec, words, session)?)),
-        // An older leader would fail this command, but run the rest of its transaction.
-        Mode::Units if session.cluster_version.max(UNITS_FROM) < spec.cluster_version() => None,
-        Mode::Units => Some((spec.name, plan_known(spec, words, session))),
-    });
-    let (name, planned) = planned.unwrap_or_else(|| {
+    let Some(spec) = find(name) else {
         session.abort_transaction();
-        (UNKNOWN, Err(unknown_command(name, arguments)))
-    });
-    (name, planned.unwrap_or_else(Action::Answer))
+        return (UNKNOWN, Action::Answer(unknown_command(name, arguments)));
+    };
+    let planned = plan_known(spec, words, session);
+    (spec.name, planned.unwrap_or_else(Action::Answer))
 }
 
 fn plan_known(spec: &Spec, words: &[Bytes], session: &mut Session) -> Plan {
-    admit(
-        spec.name,
-        spec.check_arity(words).map_err(Reply::coded_error),
-        session,
-    )?;
+    admit(spec, words, session)?;
     let Some(planner) = planners::find(spec.name) else {
         let command = Command::new(words.to_vec(), session.database);
         return submit(Ok(command), words, session);
@@ -173,14 +156,11 @@ fn plan_known(spec: &Spec, words: &[Bytes], session: &mut Session) -> Plan {
 
 /// Refuses a command that is malformed or not allowed in the connection's state, and fails the open
 /// transaction.
-fn admit(name: &str, arity: Result<(), Reply>, session: &mut Session) -> Result<(), Reply> {
-    let admitted = match arity {
-        Err(refusal) if name == "exec" => Err(transaction::abort(session, refusal)),
+fn admit(spec: &Spec, words: &[Bytes], session: &mut Session) -> Result<(), Reply> {
+    let admitted = match spec.check_arity(words).map_err(Reply::coded_error) {
+        Err(refusal) if spec.name == "exec" => Err(transaction::abort(session, refusal)),
         Err(refusal) => Err(refusal),
-        Ok(()) => session
-            .legacy
-            .check_database(name)
-            .and_then(|()| channels::check_subscriber_mode(name, session)),
+        Ok(()) => channels::check_subscriber_mode(spec.name, session),
     };
     admitted.inspect_err(|_| session.abort_transaction())
 }
@@ -228,16 +208,6 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// Returns the argument at index `at` as a validated key.
-    fn key(&self, at: usize) -> Result<Bytes, Reply> {
-        checked_key(&self.words[at])
-    }
-
-    /// Returns all arguments as validated keys.
-    fn keys(&self) -> Result<Vec<Bytes>, Reply> {
-        self.words.iter().map(checked_key).collect()
-    }
-
     /// Parses the argument at index `at` as an integer.
     fn number(&self, at: usize) -> Result<i64, Reply> {
         parse_integer(&self.words[at])
@@ -246,11 +216,6 @@ impl<'a> Arguments<'a> {
     /// Returns the error for a wrong number of arguments.
     fn wrong_arity(&self) -> Reply {
         wrong_arity(self.name)
-    }
-
-    /// Returns the error for an out-of-range time to live.
-    fn invalid_expire(&self) -> Reply {
-        Reply::error(format!("invalid expire time in '{}' command", self.name))
     }
 
     /// Returns the subcommand in lowercase.
@@ -328,13 +293,6 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Reply {
             "unknown command '{name}': TinyKV does not support modules such as {module}"
         ));
     }
-    if let Some(spec) = find(name) {
-        return Reply::error(format!(
-            "unknown command '{}': this needs {}",
-            excerpt(name),
-            upgrade_hint(spec.cluster_version())
-        ));
-    }
     let mut beginning = String::new();
     for argument in arguments {
         if beginning.len() >= EXCERPT_BYTES_MAX {
@@ -346,14 +304,6 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Reply {
         "unknown command '{}', with args beginning with: {beginning}",
         excerpt(name)
     ))
-}
-
-/// Returns the end of the error for a command that needs a higher cluster version.
-fn upgrade_hint(version: u32) -> String {
-    format!(
-        "cluster version {version}: once all processes have the new release, run \
-         `tinykv-ctl config set cluster_version {version}`"
-    )
 }
 
 /// Returns the beginning of a word in lowercase, for comparison with keywords. All of those are shorter.

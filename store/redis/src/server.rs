@@ -18,14 +18,12 @@ use tinykv_process::security::Guard;
 use tinykv_process::spawn::Tasks;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::clients::Endpoints;
 use crate::connection::{self, MemoryBudget};
 use crate::execute::{Executor, ServerParts};
-use crate::limits::{
-    CONNECTIONS_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, REDIRECT_PERIOD, VERSION_WAIT_MAX,
-};
+use crate::limits::{CONNECTIONS_MAX, GRACE_PERIOD, REDIRECT_PERIOD};
 use crate::notifications::Notifier;
 
 /// The TCP keepalive time for idle client connections.
@@ -130,14 +128,6 @@ impl RespServer {
     /// `stop`, replies to its pending commands before it closes.
     pub async fn serve(self: Arc<RespServer>, mut listener: Listener, tasks: Tasks, stop: Stop) {
         let guard = Arc::clone(&listener.guard);
-        let started = Instant::now();
-        // A new store would otherwise refuse its first clients because of its cluster version.
-        while self.executor.settings.version().is_none()
-            && started.elapsed() < VERSION_WAIT_MAX
-            && !stop.is_requested()
-        {
-            sleep(MEMORY_POLL_INTERVAL).await;
-        }
         let notifier = Notifier {
             client: self.executor.client.clone(),
             hub: self.executor.hub.clone(),

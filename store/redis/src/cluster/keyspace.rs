@@ -32,7 +32,7 @@ const HALVINGS_MAX: usize = 256;
 /// The keys that a command sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keyspace {
-    /// All raw keys, under their own names.
+    /// All raw keys, for `FLUSHALL` and for the grants that span all databases.
     All,
     /// The keys of one database.
     Database(Database),

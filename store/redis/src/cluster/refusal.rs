@@ -4,9 +4,9 @@
 //! be; it is applied at most once. `PARTIAL` means that only some of several keys were written, and
 //! no client retries it automatically. Every other error means that nothing was changed. Among
 //! those, `TRYAGAIN` means that the stores could not serve the call in time but may later, and many
-//! clients retry it. Redis's own message is used wherever it has one.
+//! clients retry it.
 
-use tinykv_client::{BatchError, Conflict, Error, Reason, StepsError};
+use tinykv_client::{BatchError, Error, Reason, StepsError};
 use tinykv_command::archive::CLOSED_REASON;
 use tinykv_types::reply::Reply;
 
@@ -21,10 +21,6 @@ pub(crate) type Outcome = Result<Reply, Reply>;
 /// Converts the error of a single-key call or of a multi-key read.
 pub(crate) fn from_error(error: &Error) -> Reply {
     match error {
-        Error::DefinitelyNot {
-            reason: Reason::Conflict(conflict),
-            ..
-        } => from_conflict(*conflict),
         Error::DefinitelyNot {
             reason: Reason::Refused { .. },
             ..
@@ -62,9 +58,7 @@ pub(crate) fn from_steps_error(error: StepsError) -> Reply {
         StepsError::Apart(keys) => {
             let [one, other] = keys.map(|key| key.escape_ascii().to_string());
             Reply::coded_error(format!(
-                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \
-                 which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
-                 give the keys a common prefix with a tag in braces"
+                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions"
             ))
         }
     }
@@ -95,14 +89,6 @@ fn refusal_reply(story: &str) -> Reply {
     } else {
         Reply::error(one_line(story))
     }
-}
-
-fn from_conflict(conflict: Conflict) -> Reply {
-    Reply::error(match conflict {
-        Conflict::NotAnInteger => "value is not an integer or out of range",
-        Conflict::Overflow => "increment or decrement would overflow",
-        Conflict::TooLong => "string exceeds maximum allowed size (proto-max-bulk-len)",
-    })
 }
 
 fn undetermined_reply(story: &str) -> Reply {
@@ -222,20 +208,11 @@ mod tests {
     }
 
     #[test]
-    fn refusals_map_to_redis_errors_or_a_description() {
-        for (reason, expected) in [
-            (
-                Reason::Conflict(Conflict::NotAnInteger),
-                "ERR value is not an integer or out of range",
-            ),
-            (
-                Reason::Conflict(Conflict::Overflow),
-                "ERR increment or decrement would overflow",
-            ),
-            (Reason::NoLeader, "TRYAGAIN the region has no leader"),
-        ] {
-            assert_eq!(text(from_error(&refused(reason))), expected);
-        }
+    fn a_call_without_a_leader_may_be_tried_again() {
+        assert_eq!(
+            text(from_error(&refused(Reason::NoLeader))),
+            "TRYAGAIN the region has no leader"
+        );
     }
 
     #[test]

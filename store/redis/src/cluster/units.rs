@@ -56,9 +56,9 @@ pub(crate) struct Attachments {
     pub(crate) grants: Option<Grants>,
     /// The scripts that the units run. A text is sent only if the leader asks for it.
     pub(crate) scripts: BTreeMap<ScriptId, Bytes>,
-    /// Counts the recipients of the scripts' messages, if the cluster version allows it.
+    /// Counts the recipients of the scripts' messages, if a unit has a script.
     pub(crate) hub: Option<Hub>,
-    /// The client of a blocking command, if the cluster version allows it.
+    /// The client of a blocking command.
     pub(crate) waiter: Option<Waiter>,
 }
 

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
 use tinykv_process::security::{Denial, Session, UNAUTHENTICATED_BYTES_MAX};
 use tinykv_types::reply::Reply;
 use tokio::time::Instant;
@@ -11,7 +10,7 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::execute::access;
 use crate::limits::{CONNECTION_BYTES_MAX, PLANNING_TIME_MAX};
-use crate::plan::{self, Action, Call, Mode, SUBSCRIBE, is_among, words_memory_bytes};
+use crate::plan::{self, Action, Call, SUBSCRIBE, is_among, words_memory_bytes};
 use crate::protocol::parser::ProtocolError;
 
 /// The commands allowed before authentication.
@@ -94,12 +93,6 @@ impl Connection<'_> {
 
     /// Runs or defers a command. `rest` is the input that follows it.
     fn on_words(&mut self, words: Vec<Bytes>, rest: &[u8]) {
-        if self.session.mode != Mode::Units && self.session.legacy.queue.is_none() {
-            self.session.mode = self.executor.mode();
-        }
-        if self.session.cluster_version < ALL_DATA_COMMANDS_FROM {
-            self.session.cluster_version = self.executor.settings.version().unwrap_or(0);
-        }
         let defer = |words| {
             Some(DeferredCommand {
                 words,
@@ -108,7 +101,6 @@ impl Connection<'_> {
         };
         let changes_connection = plan::changes_connection(&words[0]);
         let must_wait = changes_connection
-            && self.session.mode != Mode::Legacy
             && (self.pipeline.len() > 0
                 || self.needs_greeting(&words)
                 || self.awaits_notifications(&words));

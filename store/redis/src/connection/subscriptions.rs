@@ -19,7 +19,7 @@ impl Connection<'_> {
     pub(super) fn awaits_notifications(&mut self, words: &[Bytes]) -> bool {
         plan::subscription_of(words).is_some_and(|(kind, names)| {
             names.iter().any(|name| matches_notifications(kind, name))
-                && !(self.session.is_queueing() || self.session.legacy.has_invalid_database)
+                && !self.session.is_queueing()
                 && access::check_subscription(kind, names, &self.caller).is_ok()
                 && self.subscriber.listen(&self.caller).is_none()
         })

@@ -84,11 +84,6 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
                 caller.check_keys(Write, Raw, functions::keys())
             }
         },
-        Call::Legacy(call) => {
-            let [read, written] = call.granted_keys();
-            caller.check_keys(Read, Raw, read)?;
-            caller.check_keys(Write, Raw, written)
-        }
         _ if let Some(keys) = call.point_reads() => caller.check_keys(Read, Raw, keys),
         call => match call.access() {
             Access::Read(keys) => caller.check_keys(Read, Raw, keys),

@@ -1,7 +1,6 @@
 //! Describes users, their grants and refusals in the notation of Redis's `ACL`. No hash of a secret is shown.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -38,7 +37,7 @@ impl Executor {
             ),
             AclQuery::User(name) => users(guard).get(&name).map_or(Reply::Null, Rules::record),
             AclQuery::DryRun { user, words } if users(guard).contains_key(&user) => {
-                self.dry_run(&words, &caller.impersonate(&user))
+                dry_run(&words, &caller.impersonate(&user))
             }
             AclQuery::DryRun { .. } => Reply::error("User not found"),
             AclQuery::Log { entries } => {
@@ -53,32 +52,23 @@ impl Executor {
             }
         }
     }
+}
 
-    /// Plans a command for a connection of its own, and checks the result like a real one.
-    fn dry_run(&self, words: &[Bytes], user: &Session) -> Reply {
-        match commands::find(&words[0]).map(|spec| spec.check_arity(words)) {
-            None => return Reply::error("Command not found"),
-            Some(Err(text)) => return Reply::coded_error(text),
-            Some(Ok(())) => {}
-        }
-        let shared = plan::Shared {
-            clock: self.shared.clock.clone(),
-            ..plan::Shared::default()
-        };
-        let mut session = plan::Session {
-            mode: self.mode(),
-            shared: Arc::new(shared),
-            ..plan::Session::default()
-        };
-        let checked = match plan::plan(words, &mut session).1 {
-            Action::Call(call) => access::check(&call, user),
-            Action::Subscribe(kind, names) => access::check_subscription(kind, &names, user),
-            Action::Acl(AclQuery::Password { .. }) => Ok(()),
-            Action::Acl(_) => user.check_grant(&Grant::EVERYTHING),
-            _ => Ok(()),
-        };
-        checked.map_or_else(Reply::text, |()| Reply::OK)
+/// Plans a command for a connection of its own, and checks the result like a real one.
+fn dry_run(words: &[Bytes], user: &Session) -> Reply {
+    match commands::find(&words[0]).map(|spec| spec.check_arity(words)) {
+        None => return Reply::error("Command not found"),
+        Some(Err(text)) => return Reply::coded_error(text),
+        Some(Ok(())) => {}
     }
+    let checked = match plan::plan(words, &mut plan::Session::default()).1 {
+        Action::Call(call) => access::check(&call, user),
+        Action::Subscribe(kind, names) => access::check_subscription(kind, &names, user),
+        Action::Acl(AclQuery::Password { .. }) => Ok(()),
+        Action::Acl(_) => user.check_grant(&Grant::EVERYTHING),
+        _ => Ok(()),
+    };
+    checked.map_or_else(Reply::text, |()| Reply::OK)
 }
 
 impl Rules {

@@ -60,14 +60,13 @@ fn describe(call: &Call) -> Option<String> {
         | Call::Keys(..)
         | Call::RandomKey(_)
         | Call::GetRange { .. }
-        | Call::Property { .. }
+        | Call::Encoding(_)
         | Call::Discover(_)
         | Call::Script(ScriptCall::Load(..) | ScriptCall::Exists(_))
         | Call::Config(ConfigCall::Get(_))
         | Call::Channels(_)
         | Call::Track
-        | Call::Job(_)
-        | Call::Legacy(_) => None,
+        | Call::Job(_) => None,
     }
 }
 

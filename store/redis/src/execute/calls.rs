@@ -2,14 +2,13 @@
 
 use futures::FutureExt;
 use tinykv_client::{Error, Reason};
-use tinykv_keys::cluster_version::DISCOVERY_FROM;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Unit;
 
-use super::{Executor, direct, info, jobs, legacy, scan};
+use super::{Executor, direct, info, jobs, scan};
 use crate::cluster::refusal::{self, Outcome, error_reply};
 use crate::cluster::units::Attachments;
-use crate::plan::{self, Call, ChannelQuery, Mode};
+use crate::plan::{self, Call, ChannelQuery};
 use crate::pubsub::{Hub, Refusal};
 
 impl Executor {
@@ -22,31 +21,24 @@ impl Executor {
         // A unit answers these without reading all pages or transferring the value.
         if matches!(
             call,
-            Call::Kind(_) | Call::Length(_) | Call::GetRange { .. } | Call::Property { .. }
-        ) && self.mode() == Mode::Units
-            && let Some(reply) = self.read_as_unit(&call, protocol).boxed().await
-        {
-            return reply;
+            Call::Kind(_) | Call::Length(_) | Call::GetRange { .. } | Call::Encoding(_)
+        ) {
+            return self.read_as_unit(&call, protocol).boxed().await;
         }
         match direct::read(&self.client, &call, self.reply_bytes_max).await {
             Ok(reply) => reply,
             // The key may hold a collection.
-            Err(
-                error @ Error::DefinitelyNot {
-                    reason: Reason::Refused { .. },
-                    ..
-                },
-            ) if self.mode() != Mode::Legacy => {
-                let reply = self.read_as_unit(&call, protocol).boxed().await;
-                reply.unwrap_or_else(|| refusal::from_error(&error))
-            }
+            Err(Error::DefinitelyNot {
+                reason: Reason::Refused { .. },
+                ..
+            }) => self.read_as_unit(&call, protocol).boxed().await,
             Err(error) => refusal::from_error(&error),
         }
     }
 
     /// Executes an authorized point read whose keys may hold collections.
-    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Option<Reply> {
-        let command = plan::command_of(call)?;
+    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Reply {
+        let command = plan::command_of(call).expect("a point read names keys of a database");
         let unit = Unit {
             commands: vec![command.words],
             database: command.database,
@@ -54,23 +46,18 @@ impl Executor {
             ..Unit::default()
         };
         let sent = self.sender.run_one(unit, &Attachments::default()).await;
-        Some(jobs::only_reply(sent).map_or_else(|error| error, Reply::Encoded))
+        jobs::only_reply(sent).map_or_else(|error| error, Reply::Encoded)
     }
 }
 
-/// Executes a call without taking a permit.
+/// Executes a call other than a point read, without taking a permit.
 pub(crate) async fn dispatch(executor: &Executor, call: Call) -> Reply {
     let client = &executor.client;
     let outcome = match call {
-        _ if call.point_reads().is_some() => direct::read(client, &call, executor.reply_bytes_max)
-            .await
-            .map_err(error_reply),
-        Call::Set {
-            key,
-            value,
-            options,
-            counted,
-        } => direct::set(client, key, value, options, counted).await,
+        Call::Set { key, value } => match client.put(key, value).await {
+            Ok(()) => Ok(Reply::OK),
+            Err(error) => Err(refusal::from_error(&error)),
+        },
         Call::SetMany(pairs) => match client.batch_put(pairs).await {
             Ok(()) => Ok(Reply::OK),
             Err(error) => Err(refusal::from_batch_error(&error)),
@@ -80,7 +67,7 @@ pub(crate) async fn dispatch(executor: &Executor, call: Call) -> Reply {
     outcome.unwrap_or_else(|error| error)
 }
 
-/// Executes the other calls. Their large future is boxed, to keep that of reads and puts small.
+/// Executes the other calls. Their large future is boxed, to keep that of puts small.
 async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
     let client = &executor.client;
     match call {
@@ -90,12 +77,6 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .await
             .map(Reply::count)
             .map_err(error_reply),
-        Call::Discover(_) if executor.settings.version() < Some(DISCOVERY_FROM) => {
-            Err(Reply::error(format!(
-                "Sentinel and cluster mode need cluster version {DISCOVERY_FROM}: once all processes \
-                 have the new release, run `tinykv-ctl config set cluster_version {DISCOVERY_FROM}`"
-            )))
-        }
         Call::Discover(query) => Ok(executor.discovery.answer(&query).await),
         Call::InfoKeyspace(text) => Ok(info::append_keyspace(executor, text).await),
         Call::Keys(keyspace, pattern) => {
@@ -136,7 +117,6 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .until_ready()
             .await
             .map(|()| Reply::OK),
-        Call::Legacy(call) => legacy::perform(executor, call).await,
         other => unreachable!("{other:?} is executed elsewhere"),
     }
 }

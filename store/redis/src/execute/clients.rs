@@ -9,12 +9,10 @@ use super::Executor;
 use crate::clients::{Client, Query};
 
 impl Executor {
-    /// Executes a query on all stores that respond, or only on this one below cluster version 7.
+    /// Executes a query on all stores that respond.
     pub(crate) async fn query(&self, query: &Query) -> Reply {
         let mut answers = query.answer(&self.shared.clients);
-        if self.shares_clients() {
-            answers.extend(self.hub.query_others(query.encode()).await);
-        }
+        answers.extend(self.hub.query_others(query.encode()).await);
         answers.sort_unstable();
         query.reply(&answers)
     }

@@ -1,19 +1,15 @@
-//! Executes plain reads and puts as raw calls, and derives their replies from a value.
+//! Executes plain reads as raw calls, and derives their replies from a value.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
-use tinykv_client::{Condition, Error, Expiry, PutOptions, RawClient};
+use tinykv_client::{Error, Expiry, RawClient};
 use tinykv_types::number;
 use tinykv_types::reply::Reply;
 use tokio::task::yield_now;
 
-use crate::cluster::refusal::{Outcome, error_reply};
-use crate::plan::{Call, TimeUnit, ValueProperty, byte_range};
-
-/// The overhead in bytes assumed for each key-value pair.
-const PAIR_COST_BYTES: usize = 32;
+use crate::plan::{Call, TimeUnit, byte_range};
 
 /// Number of keys read per batch for one reply, so that an oversized reply is detected early.
 pub(super) const KEYS_AT_ONCE: usize = 64;
@@ -21,8 +17,8 @@ pub(super) const KEYS_AT_ONCE: usize = 64;
 /// Maximum number of concurrent existence checks for one command.
 const EXISTS_CHECKS_AT_ONCE: usize = 16;
 
-/// Executes a [point read](Call::point_reads) as raw calls, which refuse to return a collection. Values of
-/// more than `bytes_max` in total are refused.
+/// Reads values or expiries by raw calls, which refuse to return a collection. Values of more than
+/// `bytes_max` in total are refused.
 pub(super) async fn read(
     client: &RawClient,
     call: &Call,
@@ -31,15 +27,9 @@ pub(super) async fn read(
     Ok(match call {
         Call::Get(key) => Reply::optional(client.get(key.clone()).await?),
         Call::GetMany(keys) => get_many(client, keys, bytes_max).await?,
-        Call::Length(key) => strlen_reply(client.get(key.clone()).await?),
-        Call::Kind(key) => type_reply(client.get(key.clone()).await?),
         Call::Exists(keys) => exists(client, keys).await?,
         Call::TimeLeft { key, unit } => ttl_reply(client.expiry(key.clone()).await?, *unit),
-        Call::GetRange { key, start, end } => {
-            substring(client.get(key.clone()).await?, *start, *end)
-        }
-        Call::Property { key, about } => property(key, client.get(key.clone()).await?, *about),
-        other => unreachable!("{other:?} is no point read"),
+        other => unreachable!("{other:?} is not read by raw calls"),
     })
 }
 
@@ -98,28 +88,6 @@ async fn exists(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
     Ok(Reply::count(count))
 }
 
-pub(super) async fn set(
-    client: &RawClient,
-    key: Bytes,
-    value: Bytes,
-    options: PutOptions,
-    counted: bool,
-) -> Outcome {
-    let stored = match options {
-        PutOptions {
-            condition: Condition::Always,
-            ttl: None,
-            keep_expiry: false,
-        } => client.put(key, value).await.map(|()| true),
-        _ => client.put_if(key, value, options).await,
-    };
-    Ok(match (stored.map_err(error_reply)?, counted) {
-        (stored, true) => Reply::flag(stored),
-        (true, false) => Reply::OK,
-        (false, false) => Reply::Null,
-    })
-}
-
 /// Returns the reply to `TTL` or `PTTL`.
 pub(super) fn ttl_reply(expiry: Expiry, unit: TimeUnit) -> Reply {
     let left = match expiry {
@@ -139,24 +107,14 @@ pub(super) fn substring(found: Option<Bytes>, start: i64, end: i64) -> Reply {
     Reply::Bulk(found.map_or_else(Bytes::new, |value| byte_range(&value, start, end)))
 }
 
-/// Returns the property `about` of a key's value as Redis would report it.
-pub(super) fn property(key: &[u8], found: Option<Bytes>, about: ValueProperty) -> Reply {
+/// Returns the reply to `OBJECT ENCODING`.
+pub(super) fn encoding_reply(found: Option<Bytes>) -> Reply {
     /// Maximum length of a string that Redis stores in the same allocation as its header.
     const EMBEDDED_BYTES_MAX: usize = 44;
-    let Some(value) = found else {
-        return Reply::Null;
-    };
-    match about {
-        ValueProperty::Encoding if number::parse(&value).is_some() => Reply::text("int"),
-        ValueProperty::Encoding if value.len() <= EMBEDDED_BYTES_MAX => Reply::text("embstr"),
-        ValueProperty::Encoding => Reply::text("raw"),
-        ValueProperty::References => Reply::Integer(1),
-        ValueProperty::IdleTime => Reply::Integer(0),
-        ValueProperty::Frequency => Reply::error(
-            "An LFU maxmemory policy is not selected, access frequency not tracked. Please \
-             note that when switching between policies at runtime LRU and LFU data will take \
-             some time to adjust.",
-        ),
-        ValueProperty::Memory => Reply::count((key.len() + value.len() + PAIR_COST_BYTES) as u64),
+    match found {
+        None => Reply::Null,
+        Some(value) if number::parse(&value).is_some() => Reply::text("int"),
+        Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::text("embstr"),
+        Some(_) => Reply::text("raw"),
     }
 }

@@ -85,7 +85,6 @@ impl Executor {
             memory_peak_bytes: peak.max(memory_bytes),
             channels: self.hub.local_count(Kind::Channel),
             patterns: self.hub.local_count(Kind::Pattern),
-            multi: self.multi,
             expired_keys: self.process.expired_keys.get(),
             is_cluster_mode: self.shared.is_cluster_mode,
             ..ServerInfo::default()

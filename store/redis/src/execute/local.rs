@@ -128,7 +128,7 @@ impl Executor {
             Call::Get(_) => Reply::optional(get()?),
             Call::Length(_) => direct::strlen_reply(get()?),
             Call::GetRange { start, end, .. } => direct::substring(get()?, *start, *end),
-            Call::Property { key, about } => direct::property(key, get()?, *about),
+            Call::Encoding(_) => direct::encoding_reply(get()?),
             Call::Kind(_) => direct::type_reply(get()?),
             Call::TimeLeft { unit, .. } => direct::ttl_reply(expiry()?, *unit),
             Call::Exists(keys) if keys.len() == 1 => Reply::flag(expiry()? != Expiry::NotFound),

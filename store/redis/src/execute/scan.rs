@@ -2,8 +2,7 @@
 //!
 //! A cursor identifies the key at which the next page starts. The store that allocates a cursor
 //! caches it and writes it to the cluster, where any store can find it for an hour, even after
-//! restarts. Writing it requires the cluster version that supports transactions. With an older
-//! version, a cursor is valid only on its own store.
+//! restarts.
 //!
 //! One write stores the cursors of many pages, whose keys are found by reading ahead.
 
@@ -51,8 +50,6 @@ pub(super) async fn read_page(executor: &Executor, wanted: Page) -> Outcome {
     if cursor != 0 {
         range.start = range.start.max(find_cursor(executor, cursor).await?);
     }
-    // Below cluster version 6 there are only strings.
-    let can_match = keyspace != Keyspace::All || kind.as_ref().is_none_or(|it| it == "string");
     let mut scan = keyspace.scan(
         &executor.client,
         range.clone(),
@@ -60,7 +57,7 @@ pub(super) async fn read_page(executor: &Executor, wanted: Page) -> Outcome {
         Some(count + 1),
     );
     let (mut keys, mut bytes, mut next) = (Vec::new(), 0, 0);
-    while can_match && let Some(key) = scan.next().await.map_err(error_reply)? {
+    while let Some(key) = scan.next().await.map_err(error_reply)? {
         let mut len = keys.len();
         keys.push(key.clone());
         if len as u64 == count || bytes > PAGE_BYTES_MAX {

@@ -1,11 +1,10 @@
 //! The reading subcommands of `ACL`. Users are changed with `tinykv-ctl user`.
 
 use bytes::Bytes;
+use tinykv_types::commands;
 
 use super::commands::details::{CATEGORIES, is_in_category};
-use super::{
-    Action, Arguments, Plan, Reply, Session, commands, excerpt, help, is_among, parse_integer,
-};
+use super::{Action, Arguments, Plan, Reply, Session, excerpt, help, is_among, parse_integer};
 
 /// Default and maximum length of a generated password.
 const PASSWORD_BITS: usize = 256;
@@ -53,7 +52,7 @@ pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("whoami", []) => return answer(Reply::text(session.user.as_deref().unwrap_or("default"))),
         ("help", []) => return answer(help(HELP)),
         ("cat", []) => return answer(Reply::names(CATEGORIES)),
-        ("cat", [category]) => return answer(commands_of(category, session)?),
+        ("cat", [category]) => return answer(commands_of(category)?),
         ("users", []) => AclQuery::Users,
         ("list", []) => AclQuery::List,
         ("getuser", [user]) => AclQuery::User(name(user)),
@@ -96,11 +95,11 @@ pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Acl(query))
 }
 
-fn commands_of(category: &[u8], session: &Session) -> Result<Reply, Reply> {
+fn commands_of(category: &[u8]) -> Result<Reply, Reply> {
     let known = CATEGORIES.into_iter().find(|it| is_among(category, &[it]));
     let known =
         known.ok_or_else(|| Reply::error(format!("Unknown category '{}'", excerpt(category))))?;
-    let specs = commands::all(session.mode).filter(|it| is_in_category(it, known));
+    let specs = commands::all().filter(|it| is_in_category(it, known));
     Ok(Reply::names(specs.map(|it| it.name)))
 }
 

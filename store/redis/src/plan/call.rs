@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_client::PutOptions;
 
-use super::legacy::LegacyCall;
 use super::{ChannelQuery, Job};
 use crate::clients::Query;
 use crate::cluster::keyspace::Keyspace;
@@ -27,14 +25,7 @@ pub(crate) enum Call {
     /// Counts the keys that exist. A key listed twice counts twice.
     Exists(Vec<Bytes>),
     /// Stores a value.
-    Set {
-        key: Bytes,
-        value: Bytes,
-        /// The write condition and the time to live.
-        options: PutOptions,
-        /// Whether the reply is 1 or 0, rather than `OK` or null.
-        counted: bool,
-    },
+    Set { key: Bytes, value: Bytes },
     /// Stores several values.
     SetMany(Vec<(Bytes, Bytes)>),
     /// Reads a key's remaining time to live.
@@ -63,12 +54,8 @@ pub(crate) enum Call {
         /// The offset of the last byte, inclusive.
         end: i64,
     },
-    /// Reports a property of a value as Redis would, for `OBJECT` and `MEMORY USAGE`.
-    Property {
-        key: Bytes,
-        /// The property to report.
-        about: ValueProperty,
-    },
+    /// Reports the encoding that Redis would use for a value.
+    Encoding(Bytes),
     /// Executes the words of a `FUNCTION` command.
     Function(Vec<Bytes>),
     /// Asks which stores serve clients.
@@ -85,8 +72,6 @@ pub(crate) enum Call {
     Track,
     /// Executes a job.
     Job(Arc<Job>),
-    /// Executes a command of a cluster version below 6.
-    Legacy(LegacyCall),
 }
 
 /// A request for one page of a `SCAN`.
@@ -101,21 +86,6 @@ pub(crate) struct Page {
     /// The type that keys must have, in lowercase.
     pub(crate) kind: Option<Bytes>,
     pub(crate) keyspace: Keyspace,
-}
-
-/// A property of a value that `OBJECT` or `MEMORY` reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ValueProperty {
-    /// The name of the value's encoding.
-    Encoding,
-    /// The reference count.
-    References,
-    /// Seconds since the last access.
-    IdleTime,
-    /// The access frequency.
-    Frequency,
-    /// Memory usage in bytes.
-    Memory,
 }
 
 /// The unit of a time in a command or reply.
@@ -151,7 +121,7 @@ impl Call {
             | Call::Length(key)
             | Call::Kind(key)
             | Call::GetRange { key, .. }
-            | Call::Property { key, .. }
+            | Call::Encoding(key)
             | Call::TimeLeft { key, .. } => Some(std::slice::from_ref(key)),
             Call::GetMany(keys) | Call::Exists(keys) => Some(keys),
             _ => None,
@@ -179,14 +149,13 @@ impl Call {
             | Call::Length(key)
             | Call::Kind(key)
             | Call::GetRange { key, .. }
-            | Call::Property { key, .. }
+            | Call::Encoding(key)
             | Call::TimeLeft { key, .. } => Access::Read(vec![key.clone()]),
             Call::GetMany(keys) | Call::Exists(keys) => Access::Read(keys.clone()),
             Call::Set { key, .. } => Access::Write(vec![key.clone()]),
             Call::SetMany(pairs) => {
                 Access::Write(pairs.iter().map(|(key, _)| key.clone()).collect())
             }
-            Call::Legacy(call) => call.access(),
             Call::Scan(_)
             | Call::Count(_)
             | Call::Discover(_)

@@ -3,35 +3,26 @@
 pub(super) mod details;
 
 use bytes::Bytes;
-use tinykv_types::commands::{self, Spec};
+use tinykv_types::commands::{Spec, all, find};
 use tinykv_types::number;
 
 use super::patterns::NamePatterns;
-use super::{
-    Action, Arguments, Mode, Plan, Reply, Session, check_count, help, keyword, legacy, syntax_error,
-};
+use super::{Action, Arguments, Plan, Reply, Session, check_count, help, keyword, syntax_error};
 use details::{command_info, is_in_category, key_flags};
 
 /// Maximum number of names in `COMMAND INFO` and `COMMAND DOCS`. An entry takes kilobytes.
 const NAMES_MAX: usize = 1_024;
 
-/// Returns the commands that a store serves in a mode.
-pub(super) fn all(mode: Mode) -> impl Iterator<Item = &'static Spec> {
-    commands::all().filter(move |spec| mode == Mode::Units || legacy::supports(spec))
-}
-
-pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let all = || all(session.mode);
-    let find = |name: &Bytes| all().find(|it| it.name.as_bytes().eq_ignore_ascii_case(name));
+pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     let Some((_, names)) = arguments.words.split_first() else {
         return plan_reply(Reply::Array(all().map(command_info).collect()));
     };
-    let named = names.iter().map(find);
+    let named = names.iter().map(|name| find(name));
     match (arguments.subcommand().as_str(), names) {
         ("count", []) => plan_reply(Reply::count(all().count() as u64)),
         ("list", []) => plan_reply(Reply::names(all().map(|spec| spec.name))),
         ("list", [by, kind, value]) if by.eq_ignore_ascii_case(b"filterby") => {
-            plan_reply(Reply::names(filter_names(all(), kind, value)?))
+            plan_reply(Reply::names(filter_names(kind, value)?))
         }
         ("list", _) => Err(syntax_error()),
         ("info", []) => plan_reply(Reply::Array(all().map(command_info).collect())),
@@ -86,14 +77,10 @@ pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan 
 }
 
 /// Returns the command names that match a `COMMAND LIST FILTERBY` filter.
-fn filter_names(
-    all: impl Iterator<Item = &'static Spec>,
-    kind: &[u8],
-    value: &[u8],
-) -> Result<Vec<&'static str>, Reply> {
+fn filter_names(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
     let (kind, category) = (keyword(kind), keyword(value));
     let (mut pattern, mut names) = (NamePatterns::new(&[value]), Vec::new());
-    for spec in all {
+    for spec in all() {
         let is_chosen = match kind.as_str() {
             "module" => false,
             "aclcat" => is_in_category(spec, &category),
@@ -107,7 +94,7 @@ fn filter_names(
 
 /// Returns the first key of a complete command, if it has any.
 pub(crate) fn first_key(words: &[Bytes]) -> Option<&Bytes> {
-    let (_, keys) = keys_of(super::find(&words[0]), words).ok()?;
+    let (_, keys) = keys_of(find(&words[0]), words).ok()?;
     words.get(keys[0])
 }
 

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use tinykv_keys::Database;
-use tinykv_keys::cluster_version::UNITS_FROM;
 
 use super::patterns::NamePatterns;
-use super::{Action, Arguments, Call, Mode, Plan, Reply, Session, is_among};
+use super::{Action, Arguments, Call, Plan, Reply, Session, is_among};
 use crate::clients::{Query, Verb};
 use crate::limits::CONNECTIONS_MAX;
 use crate::notifications::{ConfigCall, Flags, SETTING};
@@ -19,15 +18,10 @@ pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("get", []) => Err(arguments.wrong_subcommand_arity()),
         ("get", patterns) => get(patterns, session),
         ("set", [name]) if is_among(name, &[SETTING]) => Err(arguments.wrong_subcommand_arity()),
-        ("set", [name, value]) if is_among(name, &[SETTING]) => match session.mode {
-            Mode::Legacy => Err(Reply::error(format!(
-                "keyspace notifications need {}",
-                super::upgrade_hint(UNITS_FROM)
-            ))),
-            _ => Ok(Action::Call(Call::Config(ConfigCall::Set(Flags::parse(
-                value,
-            )?)))),
-        },
+        ("set", [name, value]) if is_among(name, &[SETTING]) => {
+            let flags = Flags::parse(value)?;
+            Ok(Action::Call(Call::Config(ConfigCall::Set(flags))))
+        }
         ("set", [name, _]) if is_among(name, &[SLOW_LOG_THRESHOLD]) => {
             Ok(Query::with_number(Verb::SetSlowLogThreshold, arguments.number(2)?).into())
         }
@@ -64,18 +58,18 @@ fn is_about_eviction(name: &Bytes) -> bool {
 }
 
 fn get(patterns: &[Bytes], session: &Session) -> Plan {
-    let (mode, log) = (session.mode, &session.shared.clients.slow_log);
+    let log = &session.shared.clients.slow_log;
     let of_log = [
         (SLOW_LOG_THRESHOLD, log.threshold_us().to_string()),
         (SLOW_LOG_CAPACITY, log.capacity().to_string()),
     ];
     let (mut patterns, mut wanted) = (NamePatterns::new(patterns), Vec::new());
-    for (name, value) in settings(mode).into_iter().chain(of_log) {
+    for (name, value) in settings().into_iter().chain(of_log) {
         if patterns.matches(name)? {
             wanted.push((name, Reply::text(value)));
         }
     }
-    if mode != Mode::Legacy && wanted.iter().any(|(name, _)| *name == SETTING) {
+    if wanted.iter().any(|(name, _)| *name == SETTING) {
         Ok(Action::Call(Call::Config(ConfigCall::Get(wanted))))
     } else {
         Ok(Action::Answer(Reply::record(wanted)))
@@ -83,18 +77,13 @@ fn get(patterns: &[Bytes], session: &Session) -> Plan {
 }
 
 /// Returns the Redis settings that are meaningful for this server.
-fn settings(mode: Mode) -> [(&'static str, String); 10] {
-    let databases = if mode == Mode::Legacy {
-        1
-    } else {
-        Database::COUNT
-    };
+fn settings() -> [(&'static str, String); 10] {
     [
         // Every write is durable on a majority before it is acknowledged.
         ("appendonly", "yes".to_owned()),
         ("appendfsync", "always".to_owned()),
         ("save", String::new()),
-        ("databases", databases.to_string()),
+        ("databases", Database::COUNT.to_string()),
         (SETTING, String::new()),
         ("maxclients", CONNECTIONS_MAX.to_string()),
         ("maxmemory", "0".to_owned()),

@@ -34,7 +34,6 @@ pub(super) fn echo(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 pub(super) fn select(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let database = Database::new(arguments.number(0)?);
     session.database = database.ok_or_else(|| Reply::error("DB index is out of range"))?;
-    session.legacy.has_invalid_database = false;
     plan_reply(Reply::OK)
 }
 
@@ -66,7 +65,6 @@ pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
     session.stop_tracking();
     *session = Session {
         id: session.id,
-        mode: session.mode,
         is_on_discovery_port: session.is_on_discovery_port,
         shared: Arc::clone(&session.shared),
         ..Session::default()

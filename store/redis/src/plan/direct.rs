@@ -4,11 +4,10 @@
 //! are therefore direct too: as jobs, a pipeline of them across other stores' regions is ten times slower.
 
 use bytes::Bytes;
-use tinykv_client::PutOptions;
 use tinykv_keys::Database;
 use tinykv_types::number;
 
-use super::{Call, Command, TimeUnit, ValueProperty, is_among};
+use super::{Call, Command, TimeUnit, is_among};
 
 /// The commands with a direct form. Frequent ones come first, because lookup is linear.
 const NAMES: [&str; 14] = [
@@ -30,8 +29,6 @@ pub(super) fn plan(words: &[Bytes], database: Database) -> Option<(&'static str,
         ("set", [key, value]) => Call::Set {
             key: raw(key)?,
             value: value.clone(),
-            options: PutOptions::default(),
-            counted: false,
         },
         ("mget", [_, ..]) => Call::GetMany(arguments.iter().map(raw).collect::<Option<_>>()?),
         ("mset", [_, ..]) if let (pairs, []) = arguments.as_chunks::<2>() => {
@@ -52,10 +49,7 @@ pub(super) fn plan(words: &[Bytes], database: Database) -> Option<(&'static str,
             start: number::parse(start)?,
             end: number::parse(end)?,
         },
-        ("object", [about, key]) if is_among(about, &["encoding"]) => Call::Property {
-            key: raw(key)?,
-            about: ValueProperty::Encoding,
-        },
+        ("object", [about, key]) if is_among(about, &["encoding"]) => Call::Encoding(raw(key)?),
         _ => return None,
     };
     Some((name, call))
@@ -76,13 +70,8 @@ pub(crate) fn command_of(call: &Call) -> Option<Command> {
         Call::Kind(_) => (&["type"], vec![]),
         Call::Length(_) => (&["strlen"], vec![]),
         Call::GetRange { start, end, .. } => (&["getrange"], vec![text(start), text(end)]),
-        Call::Property {
-            about: ValueProperty::Encoding,
-            ..
-        } => (&["object", "encoding"], vec![]),
-        Call::Set { value, options, .. } if *options == PutOptions::default() => {
-            (&["set"], vec![value.clone()])
-        }
+        Call::Encoding(_) => (&["object", "encoding"], vec![]),
+        Call::Set { value, .. } => (&["set"], vec![value.clone()]),
         _ => return None,
     };
     let keys = match call {

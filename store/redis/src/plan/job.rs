@@ -12,7 +12,7 @@ use super::{Action, Call, WatchedKeys, direct};
 use crate::cluster::units::{CALL_BYTES_MAX, CALL_UNITS_MAX};
 use crate::protocol::parser::ARGUMENT_COST_BYTES;
 
-/// A command that needs cluster version 6.
+/// A command that keeps its place in the order of its connection.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Job {
     /// A command that never waits.

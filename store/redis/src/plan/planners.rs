@@ -28,13 +28,6 @@ pub(super) fn find(name: &str) -> Option<Planner> {
         "sentinel" => discovery::sentinel,
         "role" => server::role,
         "wait" => server::wait,
-        _ => return find_common(name),
-    })
-}
-
-/// Like [`find`], for the commands that every cluster version has.
-pub(super) fn find_common(name: &str) -> Option<Planner> {
-    Some(match name {
         "scan" => keys::scan,
         "keys" => keys::keys,
         "randomkey" => keys::random_key,

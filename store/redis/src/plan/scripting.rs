@@ -45,7 +45,7 @@ fn invocation(arguments: &Arguments<'_>, session: &Session) -> Result<Command, R
         "eval" | "eval_ro" => (tinykv_lua::script_id(script), Some(script.clone())),
         _ => (ScriptId::parse(script).ok_or_else(no_script)?, None),
     };
-    split_keys(arguments)?;
+    check_key_count(arguments)?;
     let name = if arguments.name.ends_with("_ro") {
         "evalsha_ro"
     } else {
@@ -98,7 +98,7 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Call(Call::Script(call)))
 }
 
-pub(super) fn check_allowed(session: &Session) -> Result<(), Reply> {
+fn check_allowed(session: &Session) -> Result<(), Reply> {
     if session.shared.refuses_scripts {
         Err(Reply::error(
             "scripts are not allowed; start the store with --resp-scripts on",
@@ -108,12 +108,10 @@ pub(super) fn check_allowed(session: &Session) -> Result<(), Reply> {
     }
 }
 
-/// Splits a script's arguments into its keys and the remaining arguments.
-pub(super) fn split_keys<'a>(
-    arguments: &Arguments<'a>,
-) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
+/// Refuses a number of keys that a script's arguments cannot have.
+fn check_key_count(arguments: &Arguments<'_>) -> Result<(), Reply> {
     let count = usize::try_from(parse_integer(&arguments.words[1])?);
     let count = count.map_err(|_| Reply::error("Number of keys can't be negative"))?;
-    let split = arguments.words[2..].split_at_checked(count);
-    split.ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))
+    (count <= arguments.words[2..].len())
+        .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))
 }

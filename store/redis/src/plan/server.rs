@@ -8,7 +8,6 @@ use tinykv_process::program;
 use super::{Action, Arguments, Call, Plan, Reply, Session, keyword};
 use crate::discovery::{Query, SentinelQuery};
 use crate::limits::CONNECTIONS_MAX;
-use crate::plan::legacy::MultiMode;
 
 /// The server name reported by `HELLO`.
 pub(super) const SERVER: &str = "tinykv";
@@ -133,8 +132,6 @@ pub(crate) struct ServerInfo {
     pub(crate) memory_bytes: u64,
     /// The highest `memory_bytes` that `INFO` has reported.
     pub(crate) memory_peak_bytes: u64,
-    /// The execution mode of `EXEC`.
-    pub(crate) multi: MultiMode,
     /// Whether the store presents itself as a node of a Redis cluster.
     pub(crate) is_cluster_mode: bool,
     /// Number of open connections.
@@ -255,7 +252,6 @@ impl ServerInfo {
                     ("tinykv_version", program::version().to_owned()),
                     ("tinykv_cluster", self.cluster.to_string()),
                     ("tinykv_store", self.store.to_string()),
-                    ("tinykv_multi", self.multi.to_string()),
                     ("process_id", std::process::id().to_string()),
                     ("tcp_port", self.port.to_string()),
                     ("uptime_in_seconds", self.uptime_seconds.to_string()),

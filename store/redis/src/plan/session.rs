@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_keys::Database;
 
+use super::Protocol;
 use super::tracking::TrackingOptions;
 use super::transaction::{MultiQueue, WatchedKeys};
-use super::{Protocol, legacy};
 use crate::clients::{Client, Clients, Description};
 use crate::cluster::clock::Clock;
 use crate::cluster::keyspace::Keyspace;
@@ -51,11 +51,6 @@ pub(crate) struct Session {
     pub(crate) watched: Option<WatchedKeys>,
     /// The state before an unanswered `EXEC` that changes it. Later commands wait for [`Session::maybe_undo_transaction`].
     pub(crate) pending_undo: Option<Undo>,
-    /// The way in which commands are executed. It does not change while a legacy transaction is open.
-    pub(crate) mode: Mode,
-    /// The cluster version in force, until it allows all commands.
-    pub(crate) cluster_version: u32,
-    pub(crate) legacy: legacy::State,
     pub(crate) shared: Arc<Shared>,
 }
 
@@ -63,8 +58,6 @@ pub(crate) struct Session {
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) clients: Clients,
-    /// The cache of lock scripts for [`Mode::Legacy`].
-    pub(crate) scripts: legacy::Scripts,
     /// The clock used to convert Unix times.
     pub(crate) clock: Clock,
     pub(crate) refuses_scripts: bool,
@@ -78,16 +71,6 @@ pub(crate) struct Shared {
     pub(crate) arguments_max: usize,
 }
 
-/// The way in which a store executes commands. It only moves down this list.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Mode {
-    /// The cluster version is below 6, so there are only strings.
-    #[default]
-    Legacy,
-    /// Commands are direct calls or units.
-    Units,
-}
-
 /// The state to restore if a transaction does not run.
 #[derive(Debug)]
 pub(crate) struct Undo {
@@ -99,7 +82,7 @@ pub(crate) struct Undo {
 impl Session {
     /// Returns whether commands are being queued.
     pub(crate) fn is_queueing(&self) -> bool {
-        self.backlog.is_some() || self.legacy.queue.is_some()
+        self.backlog.is_some()
     }
 
     /// Returns whether a login would be executed rather than refused.
@@ -110,7 +93,6 @@ impl Session {
     /// Returns the memory used by the queued commands and the watched keys.
     pub(crate) fn bytes(&self) -> usize {
         self.backlog.as_ref().map_or(0, MultiQueue::bytes)
-            + self.legacy.queue.as_ref().map_or(0, legacy::Queue::bytes)
             + self.watched.as_ref().map_or(0, |it| it.0.lock().bytes)
     }
 
@@ -118,10 +100,6 @@ impl Session {
     /// discards it.
     pub(crate) fn abort_transaction(&mut self) {
         self.backlog.iter_mut().for_each(MultiQueue::mark_aborted);
-        self.legacy
-            .queue
-            .iter_mut()
-            .for_each(legacy::Queue::mark_aborted);
     }
 
     /// Undoes the changes of the last transaction unless it has run.
@@ -188,9 +166,6 @@ impl Session {
 
     /// Returns the keys that the connection sees.
     pub(crate) fn keyspace(&self) -> Keyspace {
-        match self.mode {
-            Mode::Legacy => Keyspace::All,
-            Mode::Units => Keyspace::Database(self.database),
-        }
+        Keyspace::Database(self.database)
     }
 }

@@ -17,8 +17,6 @@ fn session() -> Session {
         ..Shared::default()
     };
     Session {
-        mode: Mode::Units,
-        cluster_version: 7,
         shared: Arc::new(shared),
         ..Session::default()
     }
@@ -320,7 +318,7 @@ fn command_introspection_describes_the_commands() {
 
 #[test]
 fn every_command_enforces_its_arity() {
-    for spec in commands::all(Mode::Units) {
+    for spec in tinykv_types::commands::all() {
         assert_eq!(spec.name, spec.name.to_ascii_lowercase());
         let least = usize::try_from(spec.arity.unsigned_abs()).expect("small");
         let line = [vec![spec.name], vec!["1"; least - 1]].concat().join(" ");

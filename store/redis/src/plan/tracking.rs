@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{
-    Action, Call, Mode, Plan, Reply, Session, excerpt, is_among, parse_integer, syntax_error,
-};
+use super::{Action, Call, Plan, Reply, Session, excerpt, is_among, parse_integer, syntax_error};
 
 /// Maximum number of a connection's prefixes, and their maximum total size.
 const PREFIXES_MAX: usize = 1_024;
@@ -112,8 +110,6 @@ pub(super) fn switch(how: &Bytes, options: &[Bytes], session: &mut Session) -> P
         return Ok(Action::Answer(Reply::OK));
     } else if !is_among(how, &["on"]) {
         return Err(syntax_error());
-    } else if session.mode == Mode::Legacy {
-        return Err(Reply::error("tracking needs cluster version 6"));
     } else if session.is_queueing() {
         return Err(Reply::error(
             "tracking cannot be turned on inside a transaction",

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_command::effects::Check;
-use tinykv_command::steps::Expected;
 use tinykv_types::commands::{self, Spec};
 
 use super::planners::Planner;
@@ -58,8 +57,6 @@ pub(crate) struct WatchedKeys(pub(crate) Arc<Mutex<WatchState>>);
 pub(crate) struct WatchState {
     /// The first observation of each raw key.
     pub(crate) checks: BTreeMap<Bytes, Check>,
-    /// The keys that legacy calls have read, and their values.
-    pub(crate) expected: Vec<Expected>,
     /// Whether a key could not be read.
     pub(crate) is_incomplete: bool,
     /// The memory that `checks` uses once all keys are read.
@@ -73,11 +70,7 @@ impl WatchedKeys {
         if seen.is_incomplete {
             return Err(exec_abort_error("a key could not be watched"));
         }
-        let legacy = seen.expected.iter().map(|it| Check {
-            key: it.key.clone(),
-            digest: it.value.as_ref().map(|value| value.digest()),
-        });
-        Ok(legacy.chain(seen.checks.values().cloned()).collect())
+        Ok(seen.checks.values().cloned().collect())
     }
 }
 
@@ -290,7 +283,7 @@ pub(super) fn unwatch(_: &Arguments<'_>, session: &mut Session) -> Plan {
 
 /// Ends the transaction without running it.
 fn close(session: &mut Session) {
-    (session.legacy.queue, session.watched) = (None, None);
+    session.watched = None;
     session.pending_undo = session.backlog.take().map(|backlog| backlog.undo);
     session.maybe_undo_transaction();
 }

@@ -15,7 +15,7 @@ use super::limits::{
 /// The reason a link ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkError {
-    /// The store has no Redis port or runs an older release, so it has no subscribers.
+    /// The store has no Redis port, so it has no subscribers.
     Unsupported,
     /// The store could not be reached, or the connection broke.
     Broken,

@@ -33,7 +33,6 @@ pub(crate) mod table;
 
 use bytes::Bytes;
 use tinykv_keys::Database;
-use tinykv_keys::cluster_version::{ALL_DATA_COMMANDS_FROM, UNITS_FROM};
 
 use crate::context::Context;
 use crate::context::session::{Access, Session, raw_key};
@@ -141,15 +140,6 @@ impl Spec {
         self.flags.contains(&"write")
             || self.group == "pubsub"
             || matches!(self.name, "evalsha" | "fcall")
-    }
-
-    /// Returns the cluster version from which every leader knows the command.
-    pub fn cluster_version(&self) -> u32 {
-        match (self.group, self.name) {
-            ("hyperloglog" | "geo", _)
-            | (_, "function" | "fcall" | "fcall_ro" | "dump" | "restore") => ALL_DATA_COMMANDS_FROM,
-            _ => UNITS_FROM,
-        }
     }
 
     /// Returns whether the command's writes can add data, so that a full disk refuses them (D8).

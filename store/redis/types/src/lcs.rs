@@ -8,15 +8,15 @@ pub(crate) const CELLS_MAX: usize = 4 << 20;
 
 /// The options of `LCS`, which select the content of the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LcsOptions {
+pub(crate) struct LcsOptions {
     /// Whether to return only the length.
-    pub length: bool,
+    pub(crate) length: bool,
     /// Whether to return the positions of the matches in both values, from last to first.
-    pub matches: bool,
+    pub(crate) matches: bool,
     /// With `matches`, whether to include the length of each match.
-    pub match_lengths: bool,
+    pub(crate) match_lengths: bool,
     /// With `matches`, the minimum length of a reported match.
-    pub match_length_min: usize,
+    pub(crate) match_length_min: usize,
 }
 
 /// A run of bytes common to both values, given by its last offset in each and its length.
@@ -27,7 +27,7 @@ struct Match {
 }
 
 /// Returns the reply of `LCS`, which is an error if the values are too long.
-pub fn answer(left: &[u8], right: &[u8], wanted: LcsOptions) -> Reply {
+pub(crate) fn answer(left: &[u8], right: &[u8], wanted: LcsOptions) -> Reply {
     let cells = (left.len() + 1).checked_mul(right.len() + 1);
     if cells.is_none_or(|cells| cells > CELLS_MAX) {
         let text = format!(

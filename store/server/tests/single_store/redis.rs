@@ -73,19 +73,6 @@ impl Redis {
         }
     }
 
-    /// Checks that a command is refused with an error that contains `text`.
-    async fn refuses(&mut self, command: &str, text: &str) {
-        self.send(&format!("{command}\r\n")).await;
-        let mut line = String::new();
-        while !line.ends_with('\n') {
-            line.push(self.stream.read_u8().await.expect("read").into());
-        }
-        assert!(
-            line.starts_with('-') && line.contains(text),
-            "{command}: {line}"
-        );
-    }
-
     /// Replaces the connection, and returns the previous one.
     async fn reconnect(&mut self) -> TcpStream {
         let stream = TcpStream::connect(self.stream.peer_addr().expect("connected")).await;
@@ -296,48 +283,17 @@ async fn replies_beyond_the_connection_memory_limit_are_deferred() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_transactions_and_watches_survive_the_upgrade_to_version_6() {
+async fn a_watch_sees_the_transaction_of_another_connection() {
     in_time(async {
-        let setting = Setting::new().await;
-        setting.placement.0.version.store(5, Ordering::Relaxed);
-        let mut redis = Redis::start_in(setting).await;
-        for command in [
-            "LPUSH l x",
-            "SUBSCRIBE c",
-            "EVAL return 0",
-            "CONFIG SET notify-keyspace-events Egx",
-        ] {
-            redis.refuses(command, "config set cluster_version 6").await;
-        }
-        redis.refuses("SELECT 1", "DB index is out of range").await;
-        redis.refuses("GET k1", "'get' was not carried out").await;
+        let mut redis = Redis::start().await;
         redis
-            .pipeline(&[
-                ("SELECT 0", "+OK"),
-                ("SETEX k1 99 v", "+OK"),
-                ("WATCH k1", "+OK"),
-            ])
+            .pipeline(&[("SETEX k1 99 v", "+OK"), ("WATCH k1", "+OK")])
             .await;
         let unchanged = redis.reconnect().await;
         redis.pipeline(&[("WATCH k2", "+OK")]).await;
         let changed = redis.reconnect().await;
         redis
-            .pipeline(&[("MULTI", "+OK"), ("INCR k2", "+QUEUED")])
-            .await;
-
-        redis
-            .setting
-            .placement
-            .0
-            .version
-            .store(6, Ordering::Relaxed);
-        redis.setting.placement.pass_time(0).await;
-        redis
-            .pipeline(&[
-                ("INCR k4", "+QUEUED"),
-                ("EXEC", "*2 :1 :1"),
-                ("LPUSH l x", ":1"),
-            ])
+            .pipeline(&[("MULTI", "+OK"), ("INCR k2", "+QUEUED"), ("EXEC", "*1 :1")])
             .await;
         for (stream, reply) in [(changed, "*-1"), (unchanged, "*1 :1")] {
             redis.stream = stream;

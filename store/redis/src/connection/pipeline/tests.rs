@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use tinykv_client::PutOptions;
 
 use super::*;
 use crate::cluster::keyspace::Keyspace;
@@ -14,8 +13,6 @@ fn set(key: &str) -> Call {
     Call::Set {
         key: Bytes::from(key.to_owned()),
         value: Bytes::new(),
-        options: PutOptions::default(),
-        counted: false,
     }
 }
 

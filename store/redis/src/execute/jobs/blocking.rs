@@ -47,7 +47,7 @@ impl Runner<'_> {
         let (start, since) = (Instant::now(), self.executor.sender.now());
         let (mut command, mut before) = (command.clone(), Vec::new());
         let (mut consumer, mut until) = (None, None);
-        self.attachments.waiter = self.executor.shares_clients().then(|| Waiter {
+        self.attachments.waiter = Some(Waiter {
             id: WaiterId(self.executor.env.random_u64()),
             left_ms: None,
         });

@@ -50,7 +50,7 @@ impl Runner<'_> {
             watched: watched.unwrap_or_default(),
             ..self.unit(runnable, database)
         };
-        if unit.has_script() && self.executor.shares_clients() {
+        if unit.has_script() {
             self.attachments.hub = Some(self.executor.hub.clone());
         }
         let is_needed = !unit.commands.is_empty() || !unit.watched.is_empty();

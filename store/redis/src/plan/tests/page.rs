@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::plan::{Mode, commands, missing};
+use tinykv_types::commands;
+
+use crate::plan::missing;
 
 const HEAD: &str = "\
 # Redis commands
@@ -20,7 +22,7 @@ match Redis 7.0, and Redis 7.4 for the expiry of hash fields, except for these [
 fn the_docs_list_every_command() {
     let mut page = HEAD.to_owned();
     page.push_str("| group | commands |\n| --- | --- |\n");
-    let mut specs = Vec::from_iter(commands::all(Mode::Units));
+    let mut specs = Vec::from_iter(commands::all());
     specs.sort_by_key(|spec| spec.name);
     let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for spec in specs {

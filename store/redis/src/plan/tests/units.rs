@@ -1,12 +1,12 @@
-//! Tests the planning of commands from cluster version 6 on.
+//! Tests the planning of direct calls, jobs and their batches.
 
 use std::assert_matches;
 use std::sync::Arc;
 
+use tinykv_types::commands;
+
 use super::words;
-use crate::plan::{
-    Action, Call, Job, Mode, Reply, Session, Shared, command_of, commands, missing, plan, planners,
-};
+use crate::plan::{Action, Call, Job, Reply, Session, Shared, command_of, missing, plan, planners};
 
 fn session() -> Session {
     let shared = Shared {
@@ -15,8 +15,6 @@ fn session() -> Session {
         ..Shared::default()
     };
     Session {
-        mode: Mode::Units,
-        cluster_version: 7,
         shared: Arc::new(shared),
         ..Session::default()
     }
@@ -150,23 +148,8 @@ fn refusals_name_their_reason() {
 }
 
 #[test]
-fn commands_that_older_leaders_lack_need_their_cluster_version() {
-    let old = || Session {
-        cluster_version: 6,
-        ..session()
-    };
-    assert_last_error(
-        "pfadd a b",
-        old(),
-        "ERR unknown command 'pfadd': this needs cluster version 7",
-    );
-    assert_last_error("multi; incr a; pfadd b c; exec", old(), "EXECABORT");
-    assert_matches!(actions("sadd a b", old())[0], Action::Call(_));
-}
-
-#[test]
 fn every_command_can_be_planned_at_its_minimum_arity() {
-    for name in commands::all(Mode::Units).map(|it| it.name) {
+    for name in commands::all().map(|it| it.name) {
         assert_eq!(missing::required_feature(name.as_bytes()), None, "{name}");
         for count in 0..5 {
             let line = name.to_owned() + &" 1".repeat(count);
@@ -177,8 +160,8 @@ fn every_command_can_be_planned_at_its_minimum_arity() {
 
 #[test]
 fn every_command_has_a_planner_or_runs_in_a_unit() {
-    for name in commands::all(Mode::Units).map(|it| it.name) {
-        let runs_in_unit = tinykv_types::commands::of_units().any(|it| it.name == name);
+    for name in commands::all().map(|it| it.name) {
+        let runs_in_unit = commands::of_units().any(|it| it.name == name);
         assert!(runs_in_unit || planners::find(name).is_some(), "{name}");
     }
 }

@@ -341,8 +341,7 @@ converted! {
 
 /// Encodes each struct as its fields, so that one list serves both directions.
 ///
-/// The fields after a semicolon need cluster version 7, and end the message. They are left out if all have
-/// their default.
+/// The fields after a semicolon end the message. They are left out if all have their default.
 macro_rules! structs {
     ($($name:ident { $($field:ident),* $(; $($later:ident),*)? } $(..$rest:expr;)?)*) => {$(
         impl Wire for $name {

@@ -72,8 +72,6 @@ pub enum Answer {
     Chunk(Chunk),
     /// The draft has the chunk, and is not complete.
     Building(DraftId),
-    /// The cluster's version has no drafts.
-    Unsupported,
 }
 
 impl Request {
@@ -126,8 +124,6 @@ impl Answer {
         let reply = result.replies.first().cloned().unwrap_or_default();
         let message = match (&result.ending, reply.strip_prefix(b"-")) {
             (Ending::Failed(message), _) => message.into(),
-            // The reply of a store from before cluster version 7.
-            (_, Some(b"ERR unknown command 'chunk.build'\r\n")) => return Ok(Answer::Unsupported),
             (_, Some(message)) => String::from_utf8_lossy(message),
             _ => {
                 return Answer::decode(&reply)
@@ -151,7 +147,6 @@ impl Answer {
                 at: PlacementTime(at),
             },
             [5, draft, _] => Answer::Building(DraftId(draft)),
-            [6, ..] => Answer::Unsupported,
             _ => Answer::Chunk(Chunk::decode(&reply.slice_ref(body))?),
         })
     }
@@ -174,7 +169,6 @@ impl Answer {
             Answer::Contained { len, at } => varint::join(&[3, len, at.0], &[]),
             Answer::Chunk(chunk) => varint::join(&[4, 0, 0], &chunk.encode()),
             Answer::Building(draft) => varint::join(&[5, draft.0, 0], &[]),
-            Answer::Unsupported => vec![6, 0, 0],
         }))
     }
 }
