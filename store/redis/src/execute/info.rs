@@ -138,17 +138,17 @@ async fn count_databases(client: &RawClient) -> Result<String, Error> {
         let parts = Keyspace::Database(database).count_parts(client).await?;
         let keys: u64 = parts.iter().map(|it| it.count).sum();
         if keys > 0 {
-            let expiries = expiry_fields(&parts).unwrap_or_default();
+            let expiries = expiry_fields(&parts);
             lines.push_str(&format!("db{database}:keys={keys}{expiries}\r\n"));
         }
     }
     Ok(lines)
 }
 
-/// Returns a database's fields about expiries, unless a leader of an older release has not counted them.
-fn expiry_fields(parts: &[Count]) -> Option<String> {
-    let expiring = parts.iter().map(|it| it.expiring).sum::<Option<u64>>()?;
+/// Returns a database's fields about expiries.
+fn expiry_fields(parts: &[Count]) -> String {
+    let expiring: u64 = parts.iter().map(|it| it.expiring).sum();
     let ttl_ms_sum: u128 = parts.iter().map(|it| it.ttl_ms_sum).sum();
     let average = ttl_ms_sum / u128::from(expiring.max(1));
-    Some(format!(",expires={expiring},avg_ttl={average}"))
+    format!(",expires={expiring},avg_ttl={average}")
 }

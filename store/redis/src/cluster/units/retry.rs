@@ -154,10 +154,17 @@ impl Sender {
         } else {
             Access::Read
         };
-        let times = (patience, CALL_TIMEOUT_MAX.saturating_sub(patience));
+        let overtime = CALL_TIMEOUT_MAX.saturating_sub(patience);
         let response = self
             .client
-            .call_units(call.home.clone(), request, access, is_short, times)
+            .call_units(
+                call.home.clone(),
+                request,
+                access,
+                is_short,
+                patience,
+                overtime,
+            )
             .await?;
         Response::decode(&response).map_err(|_| {
             let why = "the leader's response cannot be decoded";
