@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nix::time::ClockId;
+
 /// The time for which a reading of [`thread_time`], a system call, is extrapolated from the wall clock.
 const ESTIMATE_AGE_MAX: Duration = Duration::from_micros(500);
 
@@ -40,12 +42,6 @@ impl Clock {
 
 /// Returns the processor time that the calling thread has used.
 pub fn thread_time() -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: `time` is valid for writing.
-    let code = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-    assert_eq!(code, 0, "every thread has a processor clock");
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+    let time = ClockId::CLOCK_THREAD_CPUTIME_ID.now();
+    time.expect("every thread has a processor clock").into()
 }

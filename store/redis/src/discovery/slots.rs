@@ -10,12 +10,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use crc::{CRC_16_XMODEM, Crc};
 use tinykv_types::reply::Reply;
 
 use super::election::{Endpoint, Topology, node_id};
 use crate::pubsub::StoreId;
 
 const SLOTS: u16 = 16_384;
+
+static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
 
 /// The slots that discovery ports serve. Each port serves all of them, so two stores never redirect to each other.
 pub(crate) const SPARE_SLOTS: Range<u16> = SLOTS - 2..SLOTS;
@@ -89,11 +92,7 @@ pub(crate) fn key_slot(key: &[u8]) -> u16 {
         let end = rest.iter().position(|it| *it == b'}')?;
         (end > 0).then(|| &rest[..end])
     });
-    let shift = |crc: u16, _| (crc << 1) ^ ((crc >> 15) * 0x1021);
-    let bytes = tag.unwrap_or(key).iter();
-    bytes.fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), shift)
-    }) % SLOTS
+    CRC.checksum(tag.unwrap_or(key)) % SLOTS
 }
 
 /// Returns the ranges of slots, or `None` if only the primary has a discovery port.

@@ -182,14 +182,9 @@ fn log_entry(refusal: &Refusal) -> Reply {
 }
 
 fn password(digits: usize) -> Reply {
-    let mut random = vec![0; digits];
+    let mut random = vec![0; digits.div_ceil(2)];
     match SystemRandom::new().fill(&mut random) {
-        Ok(()) => Reply::Bulk(
-            random
-                .iter()
-                .map(|it| b"0123456789abcdef"[usize::from(it % 16)])
-                .collect(),
-        ),
+        Ok(()) => Reply::text(&hex::encode(random)[..digits]),
         Err(_) => Reply::error("the system gives no random bytes"),
     }
 }

@@ -12,19 +12,17 @@ pub struct ScriptId(pub [u8; 20]);
 impl ScriptId {
     /// Parses 40 hexadecimal digits of either case.
     pub fn parse(text: &[u8]) -> Option<ScriptId> {
-        let (pairs, _) = <&[u8; 40]>::try_from(text).ok()?.as_chunks::<2>();
-        let digit = |byte: u8| char::from(byte).to_digit(16);
         let mut id = [0; 20];
-        for (byte, [high, low]) in id.iter_mut().zip(pairs) {
-            *byte = (digit(*high)? << 4 | digit(*low)?) as u8;
-        }
+        hex::decode_to_slice(text, &mut id).ok()?;
         Some(ScriptId(id))
     }
 }
 
 impl std::fmt::Display for ScriptId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        let mut digits = [0; 40];
+        hex::encode_to_slice(self.0, &mut digits).expect("each byte has two digits");
+        f.write_str(str::from_utf8(&digits).expect("the digits are ASCII"))
     }
 }
 

@@ -130,6 +130,8 @@ fn mutated(bytes: &[u8], random: &mut Random) -> Vec<u8> {
 #[test]
 fn the_checksum_has_its_published_check_value() {
     assert_eq!(checksum::extend(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+    let first = checksum::extend(0, b"1234");
+    assert_eq!(checksum::extend(first, b"56789"), 0xe9c6_d914_c4b8_d9ca);
 }
 
 #[test]
