@@ -95,7 +95,7 @@ impl Tracking {
                 .or(table.keys.first())
                 .cloned()
         {
-            table.invalidate(next.clone());
+            table.invalidate(next.0.clone(), next.1);
             table.evicted = next;
         }
     }
@@ -169,14 +169,15 @@ impl Tracking {
 impl Table {
     fn invalidate_readers(&mut self, key: &Bytes) {
         let readers = self.keys.range((key.clone(), 0)..=(key.clone(), u64::MAX));
-        for entry in Vec::from_iter(readers.cloned()) {
-            self.invalidate(entry);
+        for (key, id) in Vec::from_iter(readers.cloned()) {
+            self.invalidate(key, id);
         }
     }
 
-    fn invalidate(&mut self, entry: (Bytes, u64)) {
+    fn invalidate(&mut self, key: Bytes, id: u64) {
+        let entry = (key, id);
         self.keys.remove(&entry);
-        let (key, id) = entry;
+        let (key, _) = entry;
         self.bytes -= KEY_COST_BYTES + key.len();
         if let Some(client) = self.clients.get(&id) {
             client.invalidate(Inbox::Own, Invalidation::of(key));

@@ -205,7 +205,7 @@ impl<'a> Connection<'a> {
             return Err(WouldWait::NeedsCall);
         }
         self.executor
-            .read_at_once((home, call), &self.caller, self.session.protocol, freshness)
+            .read_at_once(home, call, &self.caller, self.session.protocol, freshness)
     }
 
     fn count_read(&mut self, call: &Call, reply: &Reply) {

@@ -114,7 +114,8 @@ impl Executor {
     /// Returns the reply to an authorized call with this [home key](home_key).
     pub(crate) fn read_at_once(
         &self,
-        (home, call): (&Bytes, &Call),
+        home: &Bytes,
+        call: &Call,
         caller: &Session,
         protocol: Protocol,
         freshness: Freshness,

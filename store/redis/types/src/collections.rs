@@ -69,7 +69,8 @@ fn checked_member(cx: &mut Context<'_>, tree: &Tree, entry: Entry<'_>) -> Outcom
 /// A page has about `count` entries, or fewer if they are long. It never ends between equal hashes.
 pub(crate) fn scan(
     cx: &mut Context<'_>,
-    (tree, len): (&Tree, u64),
+    tree: &Tree,
+    len: u64,
     cursor: u64,
     count: u64,
 ) -> Outcome<(Range<u64>, u64)> {

@@ -124,8 +124,15 @@ struct Slot {
     touched_by: u64,
     /// The changed pages, each with the command that last changed it.
     pages: BTreeMap<PageId, (Page, u64)>,
-    /// The [`KeyChange::events`] so far, with the command that last changed them.
-    events: (Bytes, u64),
+    events: Events,
+}
+
+/// The [`KeyChange::events`] of a key so far.
+#[derive(Debug, Default)]
+struct Events {
+    encoded: Bytes,
+    /// The command that last changed them, or 0 if none has.
+    serial: u64,
 }
 
 /// An earlier version of a record, with its serial number.
@@ -134,7 +141,7 @@ enum Undo {
     Value(Key, Value, u64),
     Page(Key, PageId, Option<(Page, u64)>),
     OwnExpiry(Key, u64),
-    Events(Key, (Bytes, u64)),
+    Events(Key, Events),
 }
 
 impl Value {
@@ -224,7 +231,7 @@ impl State {
                 serial: 0,
                 touched_by: 0,
                 pages: BTreeMap::new(),
-                events: (Bytes::new(), 0),
+                events: Events::default(),
             });
         }
         let is_first = std::mem::replace(&mut self.slots[key.0].touched_by, self.unit_serial)
@@ -298,13 +305,17 @@ impl State {
     }
 
     pub(crate) fn events(&self, key: Key) -> &Bytes {
-        &self.slots[key.0].events.0
+        &self.slots[key.0].events.encoded
     }
 
     /// Replaces the events of a key. The current command must have succeeded.
     pub(crate) fn change_events(&mut self, key: Key, events: Bytes) {
-        let old = self.swap_events(key, (events, self.serial));
-        if old.1 < self.unit_serial {
+        let new = Events {
+            encoded: events,
+            serial: self.serial,
+        };
+        let old = self.swap_events(key, new);
+        if old.serial < self.unit_serial {
             self.unit_log.push(Undo::Events(key, old));
         }
     }
@@ -486,7 +497,7 @@ impl State {
                 KeyChange {
                     stored,
                     pages: pages.collect(),
-                    events: slot.events.0,
+                    events: slot.events.encoded,
                 },
             ));
         }
@@ -520,10 +531,10 @@ impl State {
         old
     }
 
-    fn swap_events(&mut self, key: Key, new: (Bytes, u64)) -> (Bytes, u64) {
-        self.written_bytes += new.0.len();
+    fn swap_events(&mut self, key: Key, new: Events) -> Events {
+        self.written_bytes += new.encoded.len();
         let old = std::mem::replace(&mut self.slots[key.0].events, new);
-        self.written_bytes -= old.0.len();
+        self.written_bytes -= old.encoded.len();
         old
     }
 

@@ -59,17 +59,17 @@ fn encode(frame: &mut Frame<'_>, depth: usize, out: &mut Vec<u8>) -> Result<()> 
         Kind::Boolean => frame.append(out, &[0xc2 + u8::from(frame.is_true(-1))])?,
         Kind::Number => {
             let (tag, size, bits) = number_head(frame.number(-1)?);
-            write_head(frame, (tag, size), bits, out)?;
+            write_head(frame, tag, size, bits, out)?;
         }
         Kind::String => {
             let text = frame.string(-1).unwrap_or_default();
-            let form = match text.len() {
+            let (tag, size) = match text.len() {
                 length @ 0..32 => (0xa0 | length as u8, 0),
                 32..0x100 => (0xd9, 1),
                 0x100..0x1_0000 => (0xda, 2),
                 _ => (0xdb, 4),
             };
-            write_head(frame, form, text.len() as u64, out)?;
+            write_head(frame, tag, size, text.len() as u64, out)?;
             frame.append(out, text)?;
         }
         Kind::Table if depth < PACK_DEPTH_MAX => encode_table(frame, depth + 1, out)?,
@@ -108,12 +108,12 @@ fn encode_table(frame: &mut Frame<'_>, depth: usize, out: &mut Vec<u8>) -> Resul
     let (count, largest) = super::table::measure_table(frame)?;
     let is_array = largest == Some(count);
     let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
-    let form = match count {
+    let (tag, size) = match count {
         0..16 => (short | count as u8, 0),
         16..0x1_0000 => (long, 2),
         _ => (long + 1, 4),
     };
-    write_head(frame, form, count as u64, out)?;
+    write_head(frame, tag, size, count as u64, out)?;
     if !is_array {
         return frame.for_each(-1, &mut |frame| {
             frame.push_copy(-2)?;
@@ -128,12 +128,7 @@ fn encode_table(frame: &mut Frame<'_>, depth: usize, out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-fn write_head(
-    frame: &Frame<'_>,
-    (tag, size): (u8, usize),
-    bits: u64,
-    out: &mut Vec<u8>,
-) -> Result<()> {
+fn write_head(frame: &Frame<'_>, tag: u8, size: usize, bits: u64, out: &mut Vec<u8>) -> Result<()> {
     frame.append(out, &[tag])?;
     frame.append(out, &bits.to_be_bytes()[8 - size..])
 }

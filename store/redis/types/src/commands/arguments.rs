@@ -90,7 +90,7 @@ pub(super) fn parse_database(word: &[u8]) -> Outcome<Database> {
 }
 
 /// Converts inclusive indexes, of which negative ones count from the end, to positions below `len`.
-pub(super) fn resolve_index_range((first, last): (i64, i64), len: u64) -> Range<u64> {
+pub(super) fn resolve_index_range(first: i64, last: i64, len: u64) -> Range<u64> {
     let len = len as i64;
     let resolve = |index: i64| if index < 0 { index + len } else { index };
     let start = resolve(first).clamp(0, len);

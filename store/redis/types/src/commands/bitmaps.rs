@@ -67,15 +67,16 @@ pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let Some(len) = cx.string_len(key)? else {
         return Ok(Reply::Integer(0));
     };
-    let indexes = match words.len() {
+    let (first, last) = match words.len() {
         2 => (0, -1),
         4 | 5 => (parse_integer(&words[2])?, parse_integer(&words[3])?),
         _ => return Err(syntax_error()),
     };
-    if indexes.1 < indexes.0 && indexes.0 < 0 {
+    if last < first && first < 0 {
         return Ok(Reply::Integer(0));
     }
-    let range = BitRange::read(cx, (key, len), indexes, parse_unit_bits(words.get(4))?)?;
+    let unit = parse_unit_bits(words.get(4))?;
+    let range = BitRange::read(cx, key, len, first, last, unit)?;
     Ok(Reply::count(range.count_ones()))
 }
 
@@ -94,7 +95,7 @@ pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             .map_or(Ok(default), |word| parse_integer(word))
     };
     let (first, unit, last) = (index(3, 0)?, parse_unit_bits(words.get(5))?, index(4, -1)?);
-    let range = BitRange::read(cx, (key, len), (first, last), unit)?;
+    let range = BitRange::read(cx, key, len, first, last, unit)?;
     if let Some(offset) = range.position(wanted == 1) {
         return Ok(Reply::count(offset));
     }
@@ -157,11 +158,13 @@ fn parse_unit_bits(word: Option<&Bytes>) -> Outcome<u64> {
 impl BitRange {
     fn read(
         cx: &mut Context<'_>,
-        (key, len): (Key, u64),
-        indexes: (i64, i64),
+        key: Key,
+        len: u64,
+        first: i64,
+        last: i64,
         unit: u64,
     ) -> Outcome<BitRange> {
-        let range = resolve_byte_range(indexes, len * 8 / unit);
+        let range = resolve_byte_range(first, last, len * 8 / unit);
         let bits = range.start * unit..range.end * unit;
         let bytes = cx.substring(key, bits.start / 8..bits.end.div_ceil(8))?;
         cx.meter.charge_pass(bytes.len())?;

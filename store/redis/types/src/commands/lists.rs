@@ -117,11 +117,12 @@ pub(super) fn llen(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn lrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let indexes = (parse_integer(&words[2])?, parse_integer(&words[3])?);
+    let first = parse_integer(&words[2])?;
+    let last = parse_integer(&words[3])?;
     let list = List::open(cx, &words[1])?;
     list.range(
         cx,
-        resolve_index_range(indexes, list.len()),
+        resolve_index_range(first, last, list.len()),
         Direction::Forward,
     )
     .map(Reply::strings)
@@ -137,7 +138,7 @@ pub(super) fn lindex(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     Ok(Reply::optional(
         list.range(
             cx,
-            resolve_index_range((index, index), list.len()),
+            resolve_index_range(index, index, list.len()),
             Direction::Forward,
         )?
         .pop(),
@@ -148,7 +149,7 @@ pub(super) fn lset(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut list = List::open(cx, &words[1])?;
     ensure(list.len() > 0, "no such key")?;
     let index = parse_integer(&words[2])?;
-    let position = resolve_index_range((index, index), list.len())
+    let position = resolve_index_range(index, index, list.len())
         .next()
         .ok_or_else(|| error("index out of range"))?;
     list.0.replace(cx, position, &words[3])?;
@@ -157,9 +158,10 @@ pub(super) fn lset(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn ltrim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let indexes = (parse_integer(&words[2])?, parse_integer(&words[3])?);
+    let first = parse_integer(&words[2])?;
+    let last = parse_integer(&words[3])?;
     let mut list = List::open(cx, &words[1])?;
-    let kept = Some(resolve_index_range(indexes, list.len()))
+    let kept = Some(resolve_index_range(first, last, list.len()))
         .filter(|kept| !kept.is_empty())
         .unwrap_or(0..0);
     list.0.remove(cx, kept.end..list.len())?;

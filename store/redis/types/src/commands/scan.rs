@@ -72,7 +72,7 @@ impl Scan {
         if self.cursor == 0 && is_compact(tree, len) {
             return Ok(None);
         }
-        let (range, cursor) = collections::scan(cx, (tree, len), self.cursor, self.count)?;
+        let (range, cursor) = collections::scan(cx, tree, len, self.cursor, self.count)?;
         self.cursor = cursor;
         Ok(Some(range))
     }

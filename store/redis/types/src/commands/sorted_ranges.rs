@@ -126,9 +126,10 @@ fn select(
 ) -> Outcome<(SortedSet, Range<u64>)> {
     let (key, from, to) = (&arguments[0], &arguments[1], &arguments[2]);
     if by == RangeKind::Rank {
-        let indexes = (parse_integer(from)?, parse_integer(to)?);
+        let first = parse_integer(from)?;
+        let last = parse_integer(to)?;
         let set = SortedSet::open(cx, key)?;
-        let Range { start, end } = resolve_index_range(indexes, set.len());
+        let Range { start, end } = resolve_index_range(first, last, set.len());
         let ranks = direction.window(0..set.len(), start, end - start);
         return Ok((set, ranks));
     }

@@ -159,14 +159,14 @@ pub(super) fn getrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let range = if last < first && first < 0 {
         0..0
     } else {
-        resolve_byte_range((first, last), cx.string_len(key)?.unwrap_or(0))
+        resolve_byte_range(first, last, cx.string_len(key)?.unwrap_or(0))
     };
     cx.substring(key, range).map(Reply::Bulk)
 }
 
 /// Like [`resolve_index_range`], but an end before the string means its first position.
-pub(super) fn resolve_byte_range((first, last): (i64, i64), len: u64) -> Range<u64> {
-    resolve_index_range((first, last.max(-(len as i64))), len)
+pub(super) fn resolve_byte_range(first: i64, last: i64, len: u64) -> Range<u64> {
+    resolve_index_range(first, last.max(-(len as i64)), len)
 }
 
 pub(super) fn append(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {

@@ -157,14 +157,15 @@ impl ValueReader<'_, '_> {
                 let _active_at = self.input.time()?;
             }
             let count = self.input.number()?;
-            self.consumer(&group, (name, seen_at), count, &mut pending)?;
+            self.consumer(&group, name, seen_at, count, &mut pending)?;
         }
         if tag >= tag::STREAM_5
             && let released @ 1.. = self.input.number()?
         {
             self.consumer(
                 &group,
-                (Bytes::new(), PlacementTime(0)),
+                Bytes::new(),
+                PlacementTime(0),
                 released,
                 &mut pending,
             )?;
@@ -176,7 +177,8 @@ impl ValueReader<'_, '_> {
     fn consumer(
         &mut self,
         group: &Bytes,
-        (name, seen_at): (Bytes, PlacementTime),
+        name: Bytes,
+        seen_at: PlacementTime,
         count: u64,
         pending: &mut BTreeMap<EntryId, (PlacementTime, u64)>,
     ) -> Result<(), Error> {

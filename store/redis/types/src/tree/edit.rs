@@ -274,7 +274,7 @@ impl Tree {
         while split_point(&root, cx.state.page_bytes).is_some() {
             let (mut parent, mut links) = (Node::new(root.level + 1), Vec::new());
             let page = self.allocate();
-            self.write_node(cx, root, (Separator::default(), page), &mut links)?;
+            self.write_node(cx, root, Separator::default(), page, &mut links)?;
             self.require(cx, parent.splice(0..0, &links))?;
             root = parent;
         }
@@ -298,7 +298,7 @@ impl Tree {
         child: Node,
     ) -> Outcome<()> {
         let (link, mut links) = (parent.link(indexes.start), Vec::with_capacity(64));
-        self.write_node(cx, child, (link.separator, link.page), &mut links)?;
+        self.write_node(cx, child, link.separator, link.page, &mut links)?;
         self.require(cx, parent.splice(indexes, &links))
     }
 
@@ -307,7 +307,8 @@ impl Tree {
         &mut self,
         cx: &mut Context<'_>,
         node: Node,
-        (separator, page): (Separator<'_>, u64),
+        separator: Separator<'_>,
+        page: u64,
         links: &mut Vec<u8>,
     ) -> Outcome<()> {
         let Some(at) = split_point(&node, cx.state.page_bytes) else {
@@ -324,13 +325,13 @@ impl Tree {
         } else {
             node.link(at).separator
         };
-        for (indexes, place) in [
-            (0..at, (separator, page)),
-            (at..node.len(), (middle, self.allocate())),
+        for (indexes, separator, page) in [
+            (0..at, separator, page),
+            (at..node.len(), middle, self.allocate()),
         ] {
             let mut half = Node::new(node.level);
             self.require(cx, half.splice(0..0, node.items(indexes)))?;
-            self.write_node(cx, half, place, links)?;
+            self.write_node(cx, half, separator, page, links)?;
         }
         Ok(())
     }

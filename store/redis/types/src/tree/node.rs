@@ -258,7 +258,7 @@ impl<'a> Entry<'a> {
 
 impl<'a> Part<'a> {
     pub(super) fn put(self, out: &mut Vec<u8>) {
-        put_flagged(out, (self.inline, self.page.is_some()));
+        put_flagged(out, self.inline, self.page.is_some());
         if let Some(page) = self.page {
             varint::put(out, page);
             varint::put(out, self.len as u64);
@@ -287,7 +287,7 @@ impl<'a> Part<'a> {
 
 impl<'a> Link<'a> {
     pub(super) fn put(self, out: &mut Vec<u8>) {
-        put_flagged(out, (self.separator.bytes, self.separator.is_shared));
+        put_flagged(out, self.separator.bytes, self.separator.is_shared);
         for number in [
             self.page,
             self.totals.count,
@@ -330,7 +330,7 @@ impl<'a> Separator<'a> {
     }
 }
 
-fn put_flagged(out: &mut Vec<u8>, (bytes, flag): (&[u8], bool)) {
+fn put_flagged(out: &mut Vec<u8>, bytes: &[u8], flag: bool) {
     varint::put(out, bytes.len() as u64 * 2 + u64::from(flag));
     out.extend_from_slice(bytes);
 }

@@ -120,7 +120,7 @@ impl Tree {
     ) -> Outcome<()> {
         if !range.is_empty() {
             self.expect(cx, range.end <= self.len())?;
-            self.visit_node(cx, (&self.root, 0), &range, direction, visitor)?;
+            self.visit_node(cx, &self.root, 0, &range, direction, visitor)?;
         }
         Ok(())
     }
@@ -218,7 +218,8 @@ impl Tree {
     fn visit_node(
         &self,
         cx: &mut Context<'_>,
-        (node, base): (&Node, u64),
+        node: &Node,
+        base: u64,
         range: &Range<u64>,
         direction: Direction,
         visitor: &mut Visitor<'_>,
@@ -240,7 +241,8 @@ impl Tree {
                 let child = self.child(cx, node, index)?;
                 self.visit_node(
                     cx,
-                    (&child, base + node.count_before(index)),
+                    &child,
+                    base + node.count_before(index),
                     range,
                     direction,
                     visitor,

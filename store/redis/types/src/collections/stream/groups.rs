@@ -214,7 +214,8 @@ impl Stream {
         cx: &mut Context<'_>,
         group: &Group,
         consumer: Option<&Consumer>,
-        (first, last): (Id, Id),
+        first: Id,
+        last: Id,
     ) -> Outcome<Range<u64>> {
         let prefix = match consumer {
             Some(consumer) => group.owned_prefix(consumer.number),
@@ -231,7 +232,7 @@ impl Stream {
         group: &Group,
         consumer: Option<&Consumer>,
     ) -> Outcome<Range<u64>> {
-        self.pending_positions(cx, group, consumer, (Id::MIN, Id::MAX))
+        self.pending_positions(cx, group, consumer, Id::MIN, Id::MAX)
     }
 
     /// Returns the pending entry at one of the [positions](Stream::pending_positions).

@@ -169,7 +169,7 @@ fn first_pending(
     first: Id,
 ) -> Outcome<Option<Id>> {
     let position = stream
-        .pending_positions(cx, group, None, (first, Id::MAX))?
+        .pending_positions(cx, group, None, first, Id::MAX)?
         .next();
     position
         .map(|position| Ok(stream.pending_at(cx, group, position)?.id))

@@ -173,10 +173,9 @@ pub(crate) fn xpending(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let [first, last, count, rest @ ..] = rest else {
         return Err(syntax_error());
     };
-    let (count, ids) = (
-        parse_integer(count)?,
-        (ids::parse_start(first)?, ids::parse_end(last)?),
-    );
+    let count = parse_integer(count)?;
+    let first = ids::parse_start(first)?;
+    let last = ids::parse_end(last)?;
     let (stream, group) = open(cx, &words[1], &words[2], "")?;
     let consumer = match rest
         .first()
@@ -187,7 +186,7 @@ pub(crate) fn xpending(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         consumer => consumer.flatten(),
     };
     let (mut positions, mut rows) = (
-        stream.pending_positions(cx, &group, consumer.as_ref(), ids)?,
+        stream.pending_positions(cx, &group, consumer.as_ref(), first, last)?,
         Vec::new(),
     );
     while (rows.len() as i64) < count

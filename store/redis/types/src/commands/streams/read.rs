@@ -61,7 +61,7 @@ pub(crate) fn read(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     for (key, word) in read.keys.iter().zip(read.ids) {
         let mut word = word.clone();
         let found = match read.reader {
-            Some(reader) => read.read_as_consumer(cx, key, &word, reader)?,
+            Some((group, name)) => read.read_as_consumer(cx, key, &word, group, name)?,
             None => read.without_group(cx, key, &mut word)?,
         };
         if let Some(entries) = found {
@@ -158,7 +158,8 @@ impl<'a> Read<'a> {
         cx: &mut Context<'_>,
         key: &Bytes,
         word: &Bytes,
-        (group, name): (&Bytes, &Bytes),
+        group: &Bytes,
+        name: &Bytes,
     ) -> Outcome<Option<Reply>> {
         let (mut stream, mut group) =
             groups::open(cx, key, group, " in XREADGROUP with GROUP option")?;
@@ -178,7 +179,7 @@ impl<'a> Read<'a> {
         );
         if let Some(first) = after.next() {
             let consumer = stream.put_consumer(cx, &group, name, now_ms)?;
-            let range = stream.pending_positions(cx, &group, Some(&consumer), (first, Id::MAX))?;
+            let range = stream.pending_positions(cx, &group, Some(&consumer), first, Id::MAX)?;
             return redeliver(
                 cx,
                 stream,

@@ -26,9 +26,30 @@ const TYPES: [&str; 6] = ["string", "list", "set", "hash", "zset", "stream"];
 /// A command from `complexity.txt`, which describes the fields.
 struct Case {
     command: String,
-    /// The factors by which reads and writes may grow, besides [`DEPTH_FACTOR`].
-    growth: (u64, u64),
+    growth: Growth,
     exception: Option<&'static str>,
+}
+
+/// The factors by which reads and writes may grow, besides [`DEPTH_FACTOR`].
+#[derive(Clone, Copy)]
+struct Growth {
+    reads: u64,
+    writes: u64,
+}
+
+impl Growth {
+    const LOGARITHMIC: Growth = Growth {
+        reads: 1,
+        writes: 1,
+    };
+    const LINEAR_READS: Growth = Growth {
+        reads: SCALE,
+        writes: 1,
+    };
+    const LINEAR: Growth = Growth {
+        reads: SCALE,
+        writes: SCALE,
+    };
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +88,8 @@ impl Traffic {
 }
 
 impl Cost {
-    fn is_within(&self, small: &Cost, (reads, writes): (u64, u64)) -> bool {
+    fn is_within(&self, small: &Cost, growth: Growth) -> bool {
+        let Growth { reads, writes } = growth;
         self.read.is_within(small.read, reads * DEPTH_FACTOR)
             && self.written.is_within(small.written, writes * DEPTH_FACTOR)
             && self.work <= small.work * reads * DEPTH_FACTOR
@@ -89,13 +111,14 @@ impl Source for Counter<'_> {
 }
 
 fn cases() -> Vec<Case> {
-    let (mut cases, mut growth) = (Vec::new(), (1, 1));
+    let mut cases = Vec::new();
+    let mut growth = Growth::LOGARITHMIC;
     for line in include_str!("complexity.txt").lines() {
         match line {
             _ if line.is_empty() || line.starts_with('#') => {}
-            "[logarithmic]" => growth = (1, 1),
-            "[linear reads]" => growth = (SCALE, 1),
-            "[linear]" => growth = (SCALE, SCALE),
+            "[logarithmic]" => growth = Growth::LOGARITHMIC,
+            "[linear reads]" => growth = Growth::LINEAR_READS,
+            "[linear]" => growth = Growth::LINEAR,
             _ => {
                 let (exception, commands) = line.split_once(": ").unzip();
                 for command in commands.unwrap_or(line).split("; ") {
@@ -239,7 +262,7 @@ fn costs_grow_as_redis_documents() {
         let problem = match (large.is_within(&small, case.growth), case.exception) {
             (true, None) => continue,
             (true, Some(_)) => "is no exception",
-            (false, Some(_)) if large.is_within(&small, (SCALE, SCALE)) => continue,
+            (false, Some(_)) if large.is_within(&small, Growth::LINEAR) => continue,
             (false, _) => "grows too fast",
         };
         problems.push(format!("{} {problem}: {small:?}, {large:?}", case.command));
