@@ -47,7 +47,7 @@ pub(crate) use flags::Flags;
 pub(crate) const SETTING: &str = "notify-keyspace-events";
 
 /// Interval at which a store with listeners reloads unasked, in case a store failed during `CONFIG SET`.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
+const RELOAD_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Maximum time that `CONFIG SET` waits for the stores' reloads.
 const RELOAD_WAIT_MAX: Duration = Duration::from_secs(30);

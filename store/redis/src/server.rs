@@ -27,7 +27,7 @@ use crate::limits::{CONNECTIONS_MAX, GRACE_PERIOD, REDIRECT_PERIOD};
 use crate::notifications::Notifier;
 
 /// The TCP keepalive time for idle client connections.
-const KEEPALIVE: Duration = Duration::from_secs(300);
+const KEEPALIVE: Duration = Duration::from_mins(5);
 
 /// The bound ports, which are not serving yet.
 #[derive(Debug)]

@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 8 << 20;
 const SERIES_MAX: u64 = 128;
 
 /// Time during which the cursors of a series are given to clients.
-pub(super) const ISSUE_TIME_MAX: Duration = Duration::from_secs(60);
+pub(super) const ISSUE_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// Size of the first cursor in bits. Cursors then fit in 53 bits, which every language can
 /// represent as an integer.

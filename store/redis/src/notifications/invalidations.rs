@@ -17,7 +17,7 @@ use crate::clients::Tracking;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which a feed without connections is closed. Opening it again scans all keys.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Notifier {
     pub(super) async fn serve_tracking(&self, tracking: &Tracking) {

@@ -121,7 +121,7 @@ fn describe_tag(tag: u8) -> &'static str {
 }
 
 fn ensure(condition: bool, fault: &'static str) -> Result<(), Error> {
-    condition.then_some(()).ok_or(Error::Malformed(fault))
+    condition.ok_or(Error::Malformed(fault))
 }
 
 #[cfg(test)]

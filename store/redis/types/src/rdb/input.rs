@@ -47,7 +47,7 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Error> {
-        (self.charge)(bytes).then_some(()).ok_or(Error::Stopped)
+        (self.charge)(bytes).ok_or(Error::Stopped)
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {

@@ -131,7 +131,7 @@ impl Drop for Process {
 fn connect(folder: &TempDir) -> BufReader<UnixStream> {
     let socket = UnixStream::connect(folder.path().join("socket")).expect("the server listens");
     socket
-        .set_read_timeout(Some(Duration::from_secs(60)))
+        .set_read_timeout(Some(Duration::from_mins(1)))
         .expect("a valid timeout");
     BufReader::new(socket)
 }
