@@ -120,13 +120,6 @@ impl AttemptLog {
         &self.entries
     }
 
-    /// The former name of [`AttemptLog::attempts`].
-    #[deprecated(note = "use `attempts`")]
-    #[doc(hidden)]
-    pub fn chapters(&self) -> &[Attempt] {
-        &self.entries
-    }
-
     /// Returns the total number of attempts.
     pub fn len(&self) -> usize {
         self.count

@@ -191,12 +191,6 @@ impl Error {
         }
     }
 
-    /// The former name of [`Error::attempts`].
-    #[deprecated(note = "use `attempts`")]
-    pub fn story(&self) -> &AttemptLog {
-        self.attempts()
-    }
-
     /// Returns the cause without the list of attempts.
     pub(crate) fn summary(&self) -> String {
         let text = self.to_string();

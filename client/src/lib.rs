@@ -34,8 +34,7 @@
 //! [`tracing`] span. [`AnyError`] joins the error types of all calls.
 
 // The modules are listed from the core outwards. Those above `shell` use no I/O, clock or randomness, so
-// the simulator drives them unchanged. Hidden items serve TinyKV's own programs, and programs written
-// against earlier releases.
+// the simulator drives them unchanged. Hidden items serve TinyKV's own programs.
 
 pub mod routing;
 
@@ -124,26 +123,3 @@ pub use transaction::{
 };
 #[doc(inline)]
 pub use walk::Direction;
-
-/// The former name of [`AttemptLog`].
-#[deprecated(note = "use `AttemptLog`")]
-#[doc(hidden)]
-pub type Story = AttemptLog;
-
-/// The former name of [`Attempt`].
-#[deprecated(note = "use `Attempt`")]
-#[doc(hidden)]
-pub type Chapter = Attempt;
-
-// Traits have no aliases, so this former name cannot carry a deprecation warning.
-#[doc(hidden)]
-pub use route_fallback::RouteFallback as Whereabouts;
-
-/// The former name of [`EncodedSteps`].
-#[deprecated(note = "use `EncodedSteps`")]
-#[doc(hidden)]
-pub type EncodedTransaction = EncodedSteps;
-
-// The variants of an enum cannot be imported through a type alias.
-#[doc(hidden)]
-pub use raw::StepsError as TransactError;

@@ -86,12 +86,6 @@ impl Walk {
         self.done = !self.upper.is_empty() && self.lower >= self.upper;
     }
 
-    /// The former name of [`Walk::resume_from`].
-    #[deprecated(note = "use `resume_from`")]
-    pub fn go_on_from(&mut self, key: Bytes) {
-        self.resume_from(key);
-    }
-
     /// Marks the rest of this region as visited.
     pub fn finish_region(&mut self, route: &Route) {
         let at_edge = match self.direction {
