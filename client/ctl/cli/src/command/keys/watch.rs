@@ -5,9 +5,9 @@
 
 mod event;
 mod feed;
-mod legacy;
 mod position_file;
 mod stdout;
+mod subscription;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Watch {
             .and_then(|it| it.end_torn_line())
             .map_err(|error| write_error(&error))?;
         let cluster = fetch_overview(&global.link()).await?;
-        let subscribe = || legacy::run(&range, self.limit, global);
+        let subscribe = || subscription::run(&range, self.limit, global);
         if cluster.cluster_version < FEEDS_FROM && !self.needs_feed() {
             return subscribe().await;
         }
