@@ -6,7 +6,8 @@ use tinykv_proto::placement::{
 };
 use tinykv_proto::{metapb, pdpb};
 
-use super::{Overview, feeds, region_from_proto};
+use super::region::region_from_proto;
+use super::{Overview, feeds};
 
 fn store(id: u64, state: &str, silent_ms: Option<u64>) -> StoreStatus {
     StoreStatus {
