@@ -235,8 +235,9 @@ impl Drop for Process {
         // A forked child of the test keeps standard input open. Such a child finds no process here itself.
         #[cfg(target_os = "linux")]
         if let Ok(None) = self.child.try_wait() {
-            // SAFETY: the call takes no pointers, and the child has not been reaped.
-            unsafe { libc::kill(self.child.id().cast_signed(), libc::SIGTERM) };
+            // The child has not been reaped, so its id cannot refer to another process.
+            let id = nix::unistd::Pid::from_raw(self.child.id().cast_signed());
+            let _closed_input_also_ends_it = nix::sys::signal::kill(id, nix::sys::signal::SIGTERM);
         }
         // This closes standard input first.
         let _it_has_ended_either_way = self.child.wait();

@@ -35,18 +35,8 @@ impl Clock {
     /// Returns the time on a monotonic clock with another origin. On Linux it counts suspension.
     pub(crate) fn uptime(self) -> Duration {
         #[cfg(target_os = "linux")]
-        {
-            // SAFETY: zeros are a valid `timespec`, and the call only fills it.
-            let (result, time) = unsafe {
-                let mut time: libc::timespec = std::mem::zeroed();
-                (
-                    libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time),
-                    time,
-                )
-            };
-            if result == 0 {
-                return Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
-            }
+        if let Ok(time) = nix::time::ClockId::CLOCK_BOOTTIME.now() {
+            return time.into();
         }
         self.now()
     }

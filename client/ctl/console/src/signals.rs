@@ -1,8 +1,10 @@
 //! The signals that end a command.
 
+use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::OptionFuture;
+use nix::sys::signal::{SIGINT, SaFlags, SigAction, SigHandler, SigSet, sigaction};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Failure;
@@ -47,17 +49,13 @@ impl Interrupt {
     /// Installs the handler.
     pub fn catch_once() -> Interrupt {
         static HAS_COME: AtomicBool = AtomicBool::new(false);
-        extern "C" fn on_signal(_: libc::c_int) {
+        extern "C" fn on_signal(_: c_int) {
             HAS_COME.store(true, Ordering::SeqCst);
         }
-        // SAFETY: zeros are a valid `sigaction`, and the handler only stores to an atomic.
-        let result = unsafe {
-            let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = on_signal as *const () as libc::sighandler_t;
-            action.sa_flags = libc::SA_RESETHAND | libc::SA_RESTART;
-            libc::sigaction(libc::SIGINT, &raw const action, std::ptr::null_mut())
-        };
-        assert_eq!(result, 0, "SIGINT can be caught");
+        let flags = SaFlags::SA_RESETHAND | SaFlags::SA_RESTART;
+        let action = SigAction::new(SigHandler::Handler(on_signal), flags, SigSet::empty());
+        // SAFETY: the handler only stores to an atomic.
+        unsafe { sigaction(SIGINT, &action) }.expect("SIGINT can be caught");
         Interrupt(&HAS_COME)
     }
 
@@ -69,6 +67,7 @@ impl Interrupt {
 
 /// Returns whether the process ignores SIGHUP.
 pub fn ignores_hang_up() -> bool {
+    // nix cannot read an action without replacing it.
     // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only fills it.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

@@ -68,8 +68,7 @@ impl Directory {
 
 /// Deletes the temporary directories of this user's playgrounds that were killed.
 fn remove_abandoned(parent: &Path) {
-    // SAFETY: the call takes no pointers.
-    let user = unsafe { libc::geteuid() };
+    let user = nix::unistd::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         if entry
             .file_name()

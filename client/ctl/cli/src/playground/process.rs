@@ -5,6 +5,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use nix::sys::prctl;
+use nix::sys::signal::{SIGTERM, kill};
+use nix::unistd::Pid;
 use tinykv_backup::{KEY_FILE_VAR, Keys};
 use tokio::process::{Child, Command};
 
@@ -90,12 +93,7 @@ impl Process {
         command.envs(Keys::file().map(|path| (KEY_FILE_VAR, path)));
         // SAFETY: prctl is async-signal-safe and does not touch the parent's state.
         unsafe {
-            command.pre_exec(|| {
-                match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM as libc::c_ulong) {
-                    0 => Ok(()),
-                    _ => Err(std::io::Error::last_os_error()),
-                }
-            });
+            command.pre_exec(|| Ok(prctl::set_pdeathsig(SIGTERM)?));
         }
         let child = command.spawn().map_err(describe)?;
         let id = child
@@ -149,8 +147,8 @@ impl Process {
     /// Sends SIGTERM to the process. [`Self::wait_for_exit`] waits for it to exit.
     pub(crate) fn terminate(&self) {
         if self.is_running() {
-            // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-            unsafe { libc::kill(self.id as libc::pid_t, libc::SIGTERM) };
+            // The child has not been reaped, so its id cannot refer to another process.
+            let _a_timeout_kills_it = kill(Pid::from_raw(self.id.cast_signed()), SIGTERM);
         }
     }
 

@@ -1,9 +1,6 @@
 //! Estimates the temporary space that the rebuilding of a past state needs.
 
-use std::ffi::CString;
-use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStringExt;
-
+use nix::sys::statvfs::statvfs;
 use tinykv_archive::{Archive, RestorePoint};
 use tinykv_console::failure::Failure;
 use tinykv_console::output::format_size;
@@ -76,13 +73,6 @@ pub(super) fn explain(failure: Failure) -> Failure {
 }
 
 fn free_bytes() -> Option<u64> {
-    let path = CString::new(std::env::temp_dir().into_os_string().into_vec()).ok()?;
-    let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `path` ends with a zero byte, and `stat` is valid for writing.
-    if unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) } != 0 {
-        return None;
-    }
-    // SAFETY: the call has succeeded, so it has filled `stat`.
-    let stat = unsafe { stat.assume_init() };
-    Some(stat.f_bavail.saturating_mul(stat.f_frsize))
+    let stat = statvfs(&std::env::temp_dir()).ok()?;
+    Some(stat.blocks_available().saturating_mul(stat.fragment_size()))
 }

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 /// Polling interval for a pipe to become empty.
@@ -115,13 +116,8 @@ impl Stdout {
     /// Returns whether the pipe has no reader. A failed check counts as closed.
     fn is_closed(&self) -> bool {
         // Errors are reported even if no event is requested.
-        let mut pipe = libc::pollfd {
-            fd: self.file.as_raw_fd(),
-            events: 0,
-            revents: 0,
-        };
-        // SAFETY: the pointer refers to one `pollfd`.
-        unsafe { libc::poll(&raw mut pipe, 1, 0) != 0 }
+        let pipe = PollFd::new(self.file.as_fd(), PollFlags::empty());
+        poll(&mut [pipe], PollTimeout::ZERO) != Ok(0)
     }
 }
 
