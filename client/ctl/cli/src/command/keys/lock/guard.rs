@@ -13,13 +13,19 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::fd::{FromRawFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitCode, ExitStatus};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, c_int, pid_t};
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::prctl;
+use nix::sys::signal::Signal::{
+    self, SIGCHLD, SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN,
+};
+use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, killpg, raise};
+use nix::unistd::{Pid, getpgid, getppid};
 use tinykv_console::output::print_note;
 
 use super::TEMPORARY_FAILURE;
@@ -51,15 +57,15 @@ enum Event {
     Order(Order),
     /// `lock` has died.
     Disconnected,
-    /// A child has ended or stopped, with this status of `waitpid`.
-    Changed(pid_t, c_int),
+    /// A child has ended or stopped.
+    Changed(Pid, ExitStatus),
     NoChildren,
 }
 
 /// A running job.
 struct Guard {
     plan: Plan,
-    command: pid_t,
+    command: Pid,
     /// The command's exit code as a shell gives it, once it has ended.
     code: Option<u8>,
     lease_end: Instant,
@@ -93,16 +99,13 @@ fn start() -> io::Result<(Guard, Receiver<Event>)> {
         .ok()
         .and_then(|it| it.parse().ok());
     let socket: RawFd = socket.ok_or_else(|| io::Error::other("only `lock` starts a guard"))?;
-    // SAFETY: `lock` has passed the socket to this process alone, and the pointers are valid.
-    let (socket, mask) = unsafe {
-        let (mut all, mut mask) = (std::mem::zeroed(), std::mem::zeroed());
-        libc::sigfillset(&raw mut all);
-        libc::sigprocmask(libc::SIG_BLOCK, &raw const all, &raw mut mask);
-        libc::signal(libc::SIGCHLD, libc::SIG_DFL);
-        libc::prctl(libc::PR_SET_NAME, NAME.as_ptr());
-        libc::fcntl(socket, libc::F_SETFD, libc::FD_CLOEXEC);
-        (UnixStream::from_raw_fd(socket), mask)
-    };
+    let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    // SAFETY: the default action runs no code of this program.
+    unsafe { nix::sys::signal::signal(SIGCHLD, SigHandler::SigDfl) }?;
+    prctl::set_name(NAME)?;
+    // SAFETY: `lock` has passed the socket to this process alone.
+    let socket = unsafe { UnixStream::from_raw_fd(socket) };
+    fcntl(&socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
     processes::adopt_orphans();
     let (mut socket, mut line) = (BufReader::new(socket), String::new());
     socket.read_line(&mut line)?;
@@ -131,25 +134,24 @@ fn start() -> io::Result<(Guard, Receiver<Event>)> {
 }
 
 /// Starts the command with the signal mask that the guard has inherited.
-fn spawn(plan: &Plan, mask: libc::sigset_t) -> io::Result<pid_t> {
+fn spawn(plan: &Plan, mask: SigSet) -> io::Result<Pid> {
     let mut command = Command::new(&plan.words[0]);
     command
         .args(&plan.words[1..])
         .env_remove(SOCKET_VARIABLE)
         .process_group(plan.group.unwrap_or(0));
-    let guard = std::process::id() as pid_t;
-    // SAFETY: the calls are async-signal-safe, and the pointer is valid.
+    let guard = Pid::this();
+    // SAFETY: the calls are async-signal-safe, and the conversion of their errors does not allocate.
     unsafe {
         command.pre_exec(move || {
-            libc::prctl(libc::PR_SET_PDEATHSIG, SIGKILL);
-            if libc::getppid() != guard {
-                libc::raise(SIGKILL);
+            prctl::set_pdeathsig(SIGKILL)?;
+            if getppid() != guard {
+                raise(SIGKILL)?;
             }
-            libc::sigprocmask(libc::SIG_SETMASK, &raw const mask, std::ptr::null_mut());
-            Ok(())
+            Ok(mask.thread_set_mask()?)
         });
     }
-    Ok(command.spawn()?.id() as pid_t)
+    Ok(Pid::from_raw(command.spawn()?.id().cast_signed()))
 }
 
 fn read_orders(mut socket: impl Read, events: &Sender<Event>) {
@@ -163,10 +165,11 @@ fn read_orders(mut socket: impl Read, events: &Sender<Event>) {
 fn reap_children(events: &Sender<Event>) {
     loop {
         let mut status = 0;
+        // nix's `waitpid` loses the id and status of a child that a real-time signal has killed.
         // SAFETY: the pointer is valid. No signal interrupts the call, because all are blocked.
         let event = match unsafe { libc::waitpid(-1, &raw mut status, libc::WUNTRACED) } {
             -1 => break,
-            child => Event::Changed(child, status),
+            child => Event::Changed(Pid::from_raw(child), ExitStatus::from_raw(status)),
         };
         let _the_guard_may_be_exiting = events.send(event);
     }
@@ -225,7 +228,7 @@ impl Guard {
             Order::Signal(SIGTSTP) | Order::TerminalSignal(SIGTSTP) => self.resume_soon(),
             Order::Signal(signal) => self.forward(signal),
             Order::TerminalSignal(signal) => {
-                deliver(signal, |it| Some(it.group) != self.plan.group)
+                deliver(signal, |it| Some(it.group) != self.plan.group())
             }
         }
         if self.code.is_some()
@@ -235,33 +238,30 @@ impl Guard {
         }
     }
 
-    fn on_change(&mut self, child: pid_t, status: c_int) {
+    fn on_change(&mut self, child: Pid, status: ExitStatus) {
         if child != self.command || self.code.is_some() {
             return;
         }
-        if libc::WIFSTOPPED(status) {
-            // SAFETY: the call takes no pointers.
-            let has_own_group =
-                self.plan.group.is_some() && unsafe { libc::getpgid(child) } == child;
-            match libc::WSTOPSIG(status) {
-                SIGTTIN => print_note(
+        if let Some(signal) = status.stopped_signal() {
+            let has_own_group = self.plan.group.is_some() && getpgid(Some(child)) == Ok(child);
+            match Signal::try_from(signal) {
+                Ok(SIGTTIN) => print_note(
                     "tinykv-ctl: the command waits for the terminal, and keeps the lock; use `fg`",
                 ),
                 // No shell would take the terminal back. `suspend` in an interactive one uses SIGSTOP.
-                SIGTSTP => self.resume_soon(),
+                Ok(SIGTSTP) => self.resume_soon(),
                 _ if has_own_group => self.resume_soon(),
                 _ => {}
             }
             return;
         }
-        let code = if libc::WIFSIGNALED(status) {
-            128 + libc::WTERMSIG(status)
-        } else {
-            libc::WEXITSTATUS(status)
+        let code = match status.signal() {
+            Some(signal) => 128 + signal,
+            None => status.code().expect("the command has exited"),
         };
         self.code = Some(code as u8);
         self.note_at = Some(Instant::now() + NOTE_DELAY);
-        if code == 128 + SIGINT && !self.plan.leaves_background {
+        if code == 128 + SIGINT as i32 && !self.plan.leaves_background {
             self.on_interrupted();
         }
     }
@@ -286,15 +286,14 @@ impl Guard {
     }
 
     /// Sends a signal to the command's process group. One that asks the job to end goes to all its processes.
-    fn forward(&self, signal: c_int) {
+    fn forward(&self, signal: Signal) {
         let is_for_all = matches!(signal, SIGINT | SIGQUIT | SIGTERM);
-        let group = self.plan.group.unwrap_or(self.command);
+        let group = self.plan.group().unwrap_or(self.command);
         // A signal to a group also reaches a process that is just being forked. The group's number is the
         // job's own until the command has been reaped.
         let is_sent_to_group = self.plan.group.is_none() && self.code.is_none();
         if is_sent_to_group {
-            // SAFETY: the call takes no pointers.
-            unsafe { libc::killpg(group, signal) };
+            let _the_group_may_be_empty = killpg(group, signal);
         }
         deliver(signal, |it| {
             if it.group == group {
@@ -308,7 +307,7 @@ impl Guard {
 
 /// Sends a signal to some of the job's processes, but not to those of a nested `lock`, which passes it on
 /// itself. All then continue, because a stopped one would not act on it.
-fn deliver(signal: c_int, is_recipient: impl Fn(&Process) -> bool) {
+fn deliver(signal: Signal, is_recipient: impl Fn(&Process) -> bool) {
     let all = processes::descendants(&[]);
     let mut nested = BTreeSet::new();
     for process in &all {

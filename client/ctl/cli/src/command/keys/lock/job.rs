@@ -4,7 +4,7 @@
 //! With a terminal, the job stays in this process group, as any other command would. It can then prompt, also
 //! in a pipeline, and Ctrl-C reaches the calling script too. Without a terminal, it gets a group of its own.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::{OsStr, OsString, c_int, c_void};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
@@ -14,7 +14,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
-use libc::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, c_int, pid_t};
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::signal::Signal::{
+    self, SIGALRM, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM, SIGTSTP,
+    SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
+};
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, kill, raise, sigaction};
+use nix::sys::socket::{self, MsgFlags};
+use nix::unistd::{Pid, getpgrp, tcgetpgrp};
 use tinykv_client::lock::Lock;
 use tinykv_console::signals::ignores_hang_up;
 use tokio::process::{Child, Command};
@@ -22,7 +30,7 @@ use tokio::process::{Child, Command};
 use super::orders::{Order, Plan};
 use super::{TOKEN_VARIABLE, guard, processes};
 
-const FORWARDED: [c_int; 7] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM];
+const FORWARDED: [Signal; 7] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM];
 
 /// The interval at which the guard hears of the lease, and at which the terminal is checked.
 const TICK: Duration = Duration::from_millis(100);
@@ -40,7 +48,7 @@ pub(super) struct Job {
     _socket: UnixStream,
     terminal: Option<File>,
     /// The children that this process has inherited from a shell's `exec`.
-    strangers: Vec<pid_t>,
+    strangers: Vec<Pid>,
 }
 
 /// The options of a job.
@@ -54,7 +62,7 @@ pub(super) struct JobOptions {
 
 impl Job {
     pub(super) fn start(options: JobOptions, lock: &Lock) -> io::Result<Job> {
-        let is_forwarded = |it: &c_int| *it != SIGHUP || !ignores_hang_up();
+        let is_forwarded = |it: &Signal| *it != SIGHUP || !ignores_hang_up();
         let mut forwarded = Vec::from_iter(FORWARDED.into_iter().filter(is_forwarded));
         let strangers = Vec::from_iter(processes::descendants(&[]).iter().map(|it| it.id));
         let (terminal, (mut socket, guards_end)) =
@@ -62,28 +70,28 @@ impl Job {
         processes::adopt_orphans();
 
         // With SIGCHLD ignored, the guard's exit code would be lost.
-        set_actions(&[libc::SIGCHLD], libc::SIG_DFL);
+        set_actions(&[SIGCHLD], SigHandler::SigDfl);
         // A suspended process could not renew the lock. The job inherits the first two settings.
-        set_actions(&[SIGTSTP, libc::SIGTTOU], libc::SIG_IGN);
+        set_actions(&[SIGTSTP, SIGTTOU], SigHandler::SigIgn);
         let guard = spawn_guard(lock, guards_end, forwarded.clone())?;
-        set_actions(&[libc::SIGTTIN], libc::SIG_IGN);
+        set_actions(&[SIGTTIN], SigHandler::SigIgn);
         forwarded.push(SIGTSTP);
 
         let plan = Plan {
             words: options.words,
-            // SAFETY: the call takes no pointers.
-            group: terminal.as_ref().map(|_| unsafe { libc::getpgrp() }),
+            group: terminal.as_ref().map(|_| getpgrp().as_raw()),
             lease: lock.time_left(),
             grace: options.grace,
             leaves_background: options.leaves_background,
         };
         let line = serde_json::to_string(&plan)? + "\n";
         // The line starts the job. Signals wait until it is written and their handler is in place.
-        mask(libc::SIG_BLOCK, &forwarded);
+        let blocked = SigSet::from_iter(forwarded.iter().copied());
+        blocked.thread_block()?;
         let written = socket.write_all(line.as_bytes());
         SOCKET.store(socket.as_raw_fd(), Ordering::SeqCst);
-        set_actions(&forwarded, forward as *const () as libc::sighandler_t);
-        mask(libc::SIG_UNBLOCK, &forwarded);
+        set_actions(&forwarded, SigHandler::SigAction(forward));
+        blocked.thread_unblock()?;
         written?;
         Ok(Job {
             guard,
@@ -103,17 +111,16 @@ impl Job {
             }
             // A stopped guard could not stop the job.
             if let Some(id) = self.guard.id() {
-                // SAFETY: the call takes no pointers, and the guard has not been reaped.
-                unsafe { libc::kill(id as pid_t, libc::SIGCONT) };
+                let _it_may_be_exiting = kill(Pid::from_raw(id.cast_signed()), SIGCONT);
             }
             let is_in_foreground = self.is_in_foreground();
             match (was_in_foreground, is_in_foreground) {
                 // A job that has read the terminal from the background is stopped. `fg` does not continue
                 // it, because the shell sees that this process runs.
-                (false, true) => send(Order::Signal(libc::SIGCONT)),
+                (false, true) => send(Order::Signal(SIGCONT)),
                 // The kernel checks the foreground only when a read begins. This brief stop restarts a read
                 // that would take the shell's input.
-                (true, false) => send(Order::Signal(libc::SIGSTOP)),
+                (true, false) => send(Order::Signal(SIGSTOP)),
                 _ => {}
             }
             was_in_foreground = is_in_foreground;
@@ -132,14 +139,13 @@ impl Job {
             if remaining.is_empty() {
                 return;
             }
-            remaining.iter().for_each(|it| it.signal(libc::SIGKILL));
+            remaining.iter().for_each(|it| it.signal(SIGKILL));
             tokio::time::sleep(TICK).await;
         }
     }
 
     fn is_in_foreground(&self) -> bool {
-        // SAFETY: the calls take no pointers.
-        let is_ours = |it: &File| unsafe { libc::tcgetpgrp(it.as_raw_fd()) == libc::getpgrp() };
+        let is_ours = |it: &File| tcgetpgrp(it) == Ok(getpgrp());
         self.terminal.as_ref().is_some_and(is_ours)
     }
 }
@@ -148,21 +154,20 @@ impl Drop for Job {
     fn drop(&mut self) {
         SOCKET.store(-1, Ordering::SeqCst);
         // Ctrl-C also ends the wait for the lock's release.
-        set_actions(&[SIGINT], libc::SIG_DFL);
+        set_actions(&[SIGINT], SigHandler::SigDfl);
     }
 }
 
 /// Ends this process by SIGINT if Ctrl-C has ended the job. A calling script continues after any exit code.
 pub(super) fn maybe_repeat_interrupt(code: u8) {
-    if WAS_INTERRUPTED.load(Ordering::SeqCst) && c_int::from(code) == 128 + SIGINT {
-        set_actions(&[SIGINT], libc::SIG_DFL);
-        // SAFETY: the call takes no pointers.
-        unsafe { libc::raise(SIGINT) };
+    if WAS_INTERRUPTED.load(Ordering::SeqCst) && code == 128 + SIGINT as u8 {
+        set_actions(&[SIGINT], SigHandler::SigDfl);
+        let _the_exit_code_remains = raise(SIGINT);
     }
 }
 
 /// Starts the guard with the default actions for `forwarded`, which the job inherits.
-fn spawn_guard(lock: &Lock, socket: UnixStream, forwarded: Vec<c_int>) -> io::Result<Child> {
+fn spawn_guard(lock: &Lock, socket: UnixStream, forwarded: Vec<Signal>) -> io::Result<Child> {
     // This name still works if an upgrade has replaced the program during the wait.
     let mut command = Command::new("/proc/self/exe");
     command
@@ -171,60 +176,47 @@ fn spawn_guard(lock: &Lock, socket: UnixStream, forwarded: Vec<c_int>) -> io::Re
         .env(TOKEN_VARIABLE, lock.token().to_string())
         .env(guard::SOCKET_VARIABLE, socket.as_raw_fd().to_string())
         .process_group(0);
-    // SAFETY: the calls are async-signal-safe.
+    // SAFETY: the calls are async-signal-safe, and the conversion of an error does not allocate.
     unsafe {
         command.pre_exec(move || {
-            set_actions(&forwarded, libc::SIG_DFL);
-            libc::fcntl(socket.as_raw_fd(), libc::F_SETFD, 0);
+            set_actions(&forwarded, SigHandler::SigDfl);
+            fcntl(&socket, FcntlArg::F_SETFD(FdFlag::empty()))?;
             Ok(())
         });
     }
     command.spawn()
 }
 
-/// Sets the action for some signals: a default, or a handler with three arguments.
-fn set_actions(signals: &[c_int], handler: libc::sighandler_t) {
+/// Sets the action for some signals, all of which can be caught.
+fn set_actions(signals: &[Signal], handler: SigHandler) {
+    let action = SigAction::new(handler, SaFlags::SA_RESTART, SigSet::empty());
     for signal in signals {
-        // SAFETY: zeros are a valid `sigaction`, and `forward` is async-signal-safe.
-        unsafe {
-            let mut action: libc::sigaction = std::mem::zeroed();
-            action.sa_sigaction = handler;
-            action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
-            libc::sigaction(*signal, &raw const action, std::ptr::null_mut());
-        }
-    }
-}
-
-/// Blocks or unblocks some signals in this thread.
-fn mask(how: c_int, signals: &[c_int]) {
-    // SAFETY: zeros are an empty set, and the pointers are valid.
-    unsafe {
-        let mut set = std::mem::zeroed();
-        for signal in signals {
-            libc::sigaddset(&raw mut set, *signal);
-        }
-        libc::pthread_sigmask(how, &raw const set, std::ptr::null_mut());
+        // SAFETY: the only handler is `forward`, which is async-signal-safe.
+        let _only_an_invalid_signal_fails = unsafe { sigaction(*signal, &action) };
     }
 }
 
 /// Passes a signal to the guard. tokio's handler does not report whether the terminal has sent it.
-extern "C" fn forward(signal: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
-    // SAFETY: the kernel passes a valid `info`, and each thread has its `errno`.
-    let (sender, errno) = unsafe { ((*info).si_code, *libc::__errno_location()) };
+extern "C" fn forward(number: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
+    let Ok(signal) = Signal::try_from(number) else {
+        return;
+    };
+    // SAFETY: the kernel passes a valid `info`.
+    let sender = unsafe { (*info).si_code };
+    // The interrupted code may be about to read `errno`.
+    let errno = Errno::last_raw();
     if sender == libc::SI_KERNEL && signal != SIGHUP {
         WAS_INTERRUPTED.fetch_or(signal == SIGINT, Ordering::SeqCst);
         send(Order::TerminalSignal(signal));
     } else {
         send(Order::Signal(signal));
     }
-    // SAFETY: as above.
-    unsafe { *libc::__errno_location() = errno };
+    Errno::set_raw(errno);
 }
 
 /// Sends an order without waiting. That fails only if the guard has ended, or has been paused for long.
 fn send(order: Order) {
-    let (socket, bytes) = (SOCKET.load(Ordering::SeqCst), order.encode());
-    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-    // SAFETY: the pointer is valid for the length.
-    unsafe { libc::send(socket, bytes.as_ptr().cast(), bytes.len(), flags) };
+    let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+    let _the_guard_may_have_ended =
+        socket::send(SOCKET.load(Ordering::SeqCst), &order.encode(), flags);
 }

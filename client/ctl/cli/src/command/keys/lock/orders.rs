@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use libc::{c_int, pid_t};
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 /// The job to run.
@@ -12,7 +13,7 @@ pub(super) struct Plan {
     /// The program and its arguments.
     pub(super) words: Vec<OsString>,
     /// The process group to join, or `None` for a new one.
-    pub(super) group: Option<pid_t>,
+    pub(super) group: Option<i32>,
     /// The time until the lock is lost.
     pub(super) lease: Duration,
     /// The time between SIGTERM and SIGKILL if the lock is lost.
@@ -27,9 +28,16 @@ pub(super) enum Order {
     /// The lock is lost after this time, unless another such order follows.
     Lease(Duration),
     /// `lock` has received this signal.
-    Signal(c_int),
+    Signal(Signal),
     /// The terminal has sent this signal to the whole process group of `lock`.
-    TerminalSignal(c_int),
+    TerminalSignal(Signal),
+}
+
+impl Plan {
+    /// Returns the process group to join.
+    pub(super) fn group(&self) -> Option<Pid> {
+        self.group.map(Pid::from_raw)
+    }
 }
 
 impl Order {
@@ -39,18 +47,19 @@ impl Order {
     pub(super) fn encode(self) -> [u8; Order::BYTES] {
         let (kind, value) = match self {
             Order::Lease(time) => (0, time.as_millis() as u64),
-            Order::Signal(number) => (1, number as u64),
-            Order::TerminalSignal(number) => (2, number as u64),
+            Order::Signal(signal) => (1, signal as u64),
+            Order::TerminalSignal(signal) => (2, signal as u64),
         };
         (value << 8 | kind).to_le_bytes()
     }
 
     pub(super) fn decode(bytes: [u8; Order::BYTES]) -> Order {
         let value = u64::from_le_bytes(bytes) >> 8;
+        let signal = || Signal::try_from(value as i32).expect("`lock` has encoded a signal");
         match bytes[0] {
             0 => Order::Lease(Duration::from_millis(value)),
-            1 => Order::Signal(value as c_int),
-            _ => Order::TerminalSignal(value as c_int),
+            1 => Order::Signal(signal()),
+            _ => Order::TerminalSignal(signal()),
         }
     }
 }

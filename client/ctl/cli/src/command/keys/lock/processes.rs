@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 
-use libc::{c_int, pid_t};
+use nix::sys::prctl;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 /// A running or stopped process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
-    pub(super) id: pid_t,
+    pub(super) id: Pid,
     pub(super) name: String,
-    pub(super) group: pid_t,
-    pub(super) parent: pid_t,
+    pub(super) group: Pid,
+    pub(super) parent: Pid,
     /// Bit `n - 1` stands for signal `n`.
     ignored_signals: u64,
 }
@@ -19,13 +21,12 @@ pub(super) struct Process {
 /// Makes this process the parent of all its descendants that lose theirs, so that none escapes by a double
 /// fork.
 pub(super) fn adopt_orphans() {
-    // SAFETY: the call takes no pointers.
-    unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
+    let _the_job_runs_without_it = prctl::set_child_subreaper(true);
 }
 
 /// Returns the descendants of this process, parents first. It leaves out `excluded` and their descendants.
-pub(super) fn descendants(excluded: &[pid_t]) -> Vec<Process> {
-    let mut children: BTreeMap<pid_t, Vec<Process>> = BTreeMap::new();
+pub(super) fn descendants(excluded: &[Pid]) -> Vec<Process> {
+    let mut children: BTreeMap<Pid, Vec<Process>> = BTreeMap::new();
     // A process that cannot be read has just ended, or is hidden from this user.
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let stat = fs::read(entry.path().join("stat")).unwrap_or_default();
@@ -35,7 +36,7 @@ pub(super) fn descendants(excluded: &[pid_t]) -> Vec<Process> {
             children.entry(process.parent).or_default().push(process);
         }
     }
-    let (mut found, mut parents) = (Vec::new(), VecDeque::from([std::process::id() as pid_t]));
+    let (mut found, mut parents) = (Vec::new(), VecDeque::from([Pid::this()]));
     while let Some(parent) = parents.pop_front() {
         for child in children.remove(&parent).unwrap_or_default() {
             parents.push_back(child.id);
@@ -57,22 +58,21 @@ impl Process {
             return None;
         }
         Some(Process {
-            id: id.parse().ok()?,
+            id: Pid::from_raw(id.parse().ok()?),
             name: name.to_owned(),
-            parent: field(4)?.parse().ok()?,
-            group: field(5)?.parse().ok()?,
+            parent: Pid::from_raw(field(4)?.parse().ok()?),
+            group: Pid::from_raw(field(5)?.parse().ok()?),
             ignored_signals: field(33)?.parse().ok()?,
         })
     }
 
-    pub(super) fn ignores(&self, signal: c_int) -> bool {
-        self.ignored_signals >> (signal - 1) & 1 == 1
+    pub(super) fn ignores(&self, signal: Signal) -> bool {
+        self.ignored_signals >> (signal as i32 - 1) & 1 == 1
     }
 
     /// Sends a signal. It has no effect if the process has ended or belongs to another user.
-    pub(super) fn signal(&self, signal: c_int) {
-        // SAFETY: the call takes no pointers.
-        unsafe { libc::kill(self.id, signal) };
+    pub(super) fn signal(&self, signal: Signal) {
+        let _it_may_have_ended = kill(self.id, signal);
     }
 }
 
@@ -87,9 +87,10 @@ mod tests {
             format!("7 (a) (b c) {state} 5 6 {}1 {}2 0", unused(14), unused(12))
         };
         let process = Process::parse(&stat("S")).expect("it runs");
-        assert_eq!((process.id, process.parent, process.group), (7, 5, 6));
+        let ids = [process.id, process.parent, process.group];
+        assert_eq!(ids.map(Pid::as_raw), [7, 5, 6]);
         assert_eq!(process.name, "a) (b c");
-        assert!(process.ignores(libc::SIGINT) && !process.ignores(libc::SIGHUP));
+        assert!(process.ignores(Signal::SIGINT) && !process.ignores(Signal::SIGHUP));
         assert_eq!(Process::parse(&stat("Z")), None);
     }
 }
