@@ -1,7 +1,6 @@
 //! Parsing and printing of keys and values.
 
-use std::fmt::Write;
-
+use hex::FromHex;
 pub use tinykv_keys::escaped;
 
 /// The text encoding of keys, and of printed values.
@@ -34,21 +33,10 @@ impl Format {
     pub fn print(self, bytes: &[u8]) -> Vec<u8> {
         match self {
             Format::Raw => bytes.to_vec(),
-            Format::Hex => hex(bytes).into_bytes(),
+            Format::Hex => hex::encode(bytes).into_bytes(),
             Format::Escaped => escaped(bytes).into_bytes(),
         }
     }
-}
-
-/// Encodes bytes as lowercase hexadecimal, two digits per byte.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
 }
 
 /// Truncates a printed key to 40 characters for use in a table column.
@@ -61,16 +49,7 @@ pub fn truncate_key(text: &str) -> String {
 }
 
 fn parse_hex(text: &str) -> Result<Vec<u8>, String> {
-    let digits = text.as_bytes();
-    let byte = |pair: &[u8]| match pair {
-        [high, low] => Some(hex_digit(*high)? << 4 | hex_digit(*low)?),
-        _ => None,
-    };
-    digits
-        .chunks(2)
-        .map(byte)
-        .collect::<Option<Vec<u8>>>()
-        .ok_or_else(|| format!("{text}: not hexadecimal; give two digits a byte"))
+    hex::decode(text).map_err(|_| format!("{text}: not hexadecimal; give two digits a byte"))
 }
 
 fn parse_escaped(text: &str) -> Result<Vec<u8>, String> {
@@ -102,10 +81,7 @@ pub fn unescape(text: &[u8]) -> Result<Vec<u8>, UnknownEscape> {
             [b'n', ..] => (b'\n', 2),
             [b't', ..] => (b'\t', 2),
             [b'r', ..] => (b'\r', 2),
-            [b'x', high, low, ..] if hex_digit(high).is_some() && hex_digit(low).is_some() => {
-                let digit = |digit| hex_digit(digit).unwrap_or_default();
-                (digit(high) << 4 | digit(low), 4)
-            }
+            [b'x', high, low, ..] if let Ok([byte]) = <[u8; 1]>::from_hex([high, low]) => (byte, 4),
             _ => {
                 return Err(UnknownEscape {
                     at: text.len() - rest.len() + at,
@@ -121,10 +97,6 @@ pub fn unescape(text: &[u8]) -> Result<Vec<u8>, UnknownEscape> {
     }
     bytes.extend_from_slice(rest);
     Ok(bytes)
-}
-
-fn hex_digit(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).map(|digit| digit as u8)
 }
 
 /// Quotes a word for the shell, if necessary.

@@ -78,7 +78,7 @@ fn escape_unambiguously(bytes: &[u8]) -> String {
 fn escape_first_char(cell: &str) -> String {
     let length = cell.chars().next().map_or(0, char::len_utf8);
     let (first, rest) = cell.split_at(length);
-    let first = text::hex(first.as_bytes());
+    let first = hex::encode(first);
     let digits = first.as_bytes().chunks(2);
     let escape = |digits| format!("\\x{}", String::from_utf8_lossy(digits));
     digits.map(escape).chain([rest.to_owned()]).collect()

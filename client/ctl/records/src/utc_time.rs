@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use chrono::{DateTime, Datelike};
 use tinykv_command::value::PlacementTime;
 
 /// A UTC time with millisecond precision, formatted as `2026-12-18T17:00:00.000Z`.
@@ -44,12 +45,13 @@ impl UtcTime {
 
     /// Parses a time of RFC 3339. A time without `Z` or an offset is ambiguous, and is refused.
     pub fn parse(text: &str) -> Result<UtcTime, String> {
-        let time = split_offset(text.trim()).and_then(|(local, offset_ms)| {
-            let local = format!("{}Z", local.replace([' ', 't'], "T"));
-            let local = UtcTime::from(humantime::parse_rfc3339(&local).ok()?);
-            Some(UtcTime::new(local.ms.saturating_add_signed(-offset_ms)))
-        });
-        time.ok_or_else(|| {
+        // `%#z` also takes `±HHMM` and `±HH`, which databases write.
+        let normalized = text.trim().replace([' ', 't'], "T");
+        let time = DateTime::parse_from_str(&normalized, "%Y-%m-%dT%H:%M:%S%.f%#z").ok();
+        // A short year would be a time long past, and its record would be skipped as expired.
+        let time = time.filter(|it| (1970..=9999).contains(&it.year()));
+        let ms = time.map(|it| u64::try_from(it.timestamp_millis()).unwrap_or(0));
+        ms.map(UtcTime::new).ok_or_else(|| {
             format!(
                 "`{text}` is not a valid time; give it in UTC, like 2026-12-18T17:00:00Z, or with \
                  an offset, like 2026-12-18T19:00:00+02:00"
@@ -82,24 +84,6 @@ impl fmt::Display for UtcTime {
         let time = UNIX_EPOCH + Duration::from_millis(self.ms);
         write!(f, "{}", humantime::format_rfc3339_millis(time))
     }
-}
-
-/// Splits off a final `Z`, `±HH:MM`, `±HHMM` or `±HH`, and returns it in milliseconds east of UTC.
-fn split_offset(text: &str) -> Option<(&str, i64)> {
-    let (local, zone) = text.split_at(text.rfind(['Z', 'z', '+', '-'])?);
-    let (hours, minutes) = match *zone.as_bytes() {
-        _ if local.contains(['Z', '+']) => return None,
-        [b'Z' | b'z'] => return Some((local, 0)),
-        [b'+' | b'-', a, b] => ([a, b], *b"00"),
-        [b'+' | b'-', a, b, c, d] | [b'+' | b'-', a, b, b':', c, d] => ([a, b], [c, d]),
-        _ => return None,
-    };
-    let below = |digits: [u8; 2], limit| {
-        let [tens, ones] = digits.map(|it| char::from(it).to_digit(10));
-        Some(i64::from(tens? * 10 + ones?)).filter(|it| *it < limit)
-    };
-    let ms = (below(hours, 24)? * 60 + below(minutes, 60)?) * 60_000;
-    Some((local, if zone.starts_with('-') { -ms } else { ms }))
 }
 
 #[cfg(test)]
@@ -138,5 +122,14 @@ mod tests {
             assert!(UtcTime::parse(&text).is_err(), "{text}");
         }
         assert!(UtcTime::parse("2100-01-01").is_err());
+    }
+
+    #[test]
+    fn a_year_before_1970_or_with_two_digits_is_refused() {
+        for text in ["1969-12-31T12:00:00Z", "30-01-01T12:00:00Z"] {
+            assert!(UtcTime::parse(text).is_err(), "{text}");
+        }
+        let first = UtcTime::parse("1970-01-01T00:00:00+02:00");
+        assert_eq!(first, Ok(UtcTime::new(0)));
     }
 }
