@@ -53,8 +53,8 @@ pub fn create_parent(path: &Path) -> io::Result<PathBuf> {
 
 /// Reads a text file that must not be readable by other users.
 pub fn read(path: &Path) -> Result<String, Failure> {
-    String::from_utf8(tinykv_tls::read_private(path)?)
-        .map_err(|_| Failure::Refused(format!("{} is not UTF-8: convert it", path.display())))
+    tinykv_records::decode_text(&tinykv_tls::read_private(path)?)
+        .map_err(|cause| Failure::Refused(format!("{} {cause}", path.display())))
 }
 
 /// Strips the trailing line ending that an editor or `echo` adds to a secret.

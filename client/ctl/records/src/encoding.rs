@@ -1,13 +1,16 @@
-//! Converts a file to UTF-8, handling byte-order marks, UTF-16 with or without a mark, and the
-//! encoding given by `--encoding`. Invalid input is reported as an error at its position, never
-//! replaced.
+//! Converts users' files to UTF-8. A byte-order mark decides the encoding, then `--encoding`, and the
+//! default is UTF-8. Invalid input is reported as an error, never replaced.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 /// Number of bytes decoded at a time.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// UTF-16 without a mark is often valid UTF-8, so only its zero bytes keep it from being misread.
+const HAS_ZERO_BYTE: &str =
+    "has a zero byte, as UTF-16 without a byte-order mark does: convert it to UTF-8";
 
 /// The text encoding of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,54 +36,38 @@ impl TextEncoding {
     }
 }
 
-/// The encoding detected from the first bytes of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DetectedEncoding {
-    pub(super) encoding: &'static Encoding,
-    /// Length of the byte-order mark in bytes.
-    pub(super) length: usize,
-}
-
-impl DetectedEncoding {
-    /// Detects the encoding from a byte-order mark or from UTF-16's pattern of zero bytes. Defaults
-    /// to UTF-8.
-    pub(super) fn detect(head: &[u8]) -> DetectedEncoding {
-        if let Some((encoding, length)) = Encoding::for_bom(head) {
-            return DetectedEncoding { encoding, length };
-        }
-        let encoding = match (is_utf16(head, 0), is_utf16(head, 1)) {
-            (true, false) => UTF_16LE,
-            (false, true) => UTF_16BE,
-            _ => UTF_8,
-        };
-        DetectedEncoding {
-            encoding,
-            length: 0,
-        }
+/// Decodes a small file, such as a password or a profile.
+///
+/// # Errors
+/// The bytes are not text. The message follows the file's name in a sentence.
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    if has_errors {
+        Err(format!("is not {}: convert it", encoding.name()))
+    } else if text.contains('\0') {
+        Err(HAS_ZERO_BYTE.to_owned())
+    } else {
+        Ok(text.into_owned())
     }
 }
 
-/// Returns whether `head` looks like UTF-16 with its low bytes at even (`low` = 0) or odd (1)
-/// offsets. No low byte may be zero, and both a column separator and a line ending must occur with
-/// a zero high byte. Binary keys and values do not match this pattern.
-fn is_utf16(head: &[u8], low: usize) -> bool {
-    let (mut columns, mut ends) = (0, 0);
-    for unit in head.as_chunks::<2>().0 {
-        match (unit[low], unit[1 - low]) {
-            (0, _) | (_, b'\n') => return false,
-            (b'\t' | b',' | b';' | b'{' | b'[', 0) => columns += 1,
-            (b'\n' | b'\r', 0) => ends += 1,
-            _ => {}
-        }
+/// Reads the first line of a pipe, with its line ending, and does not wait for the rest.
+///
+/// # Errors
+/// The input cannot be read, or the line is not text.
+pub fn read_first_line(input: impl Read) -> io::Result<String> {
+    let mut line = String::new();
+    BufReader::new(Utf8Reader::new(input, UTF_8)).read_line(&mut line)?;
+    if line.contains('\0') {
+        return Err(io::Error::other(format!("it {HAS_ZERO_BYTE}")));
     }
-    columns > 0 && ends > 0 && head.len().is_multiple_of(2)
+    Ok(line)
 }
 
 /// A reader that converts its input to UTF-8.
 pub(super) struct Utf8Reader<R> {
     input: R,
     decoder: Decoder,
-    name: &'static str,
     /// The input buffer. Bytes from `start` onward are not decoded yet.
     raw: Vec<u8>,
     start: usize,
@@ -96,12 +83,11 @@ pub(super) struct Utf8Reader<R> {
 }
 
 impl<R: Read> Utf8Reader<R> {
-    /// Creates a reader for `input`, from which any byte-order mark must already be removed.
+    /// Creates a reader for `input`, which is in `encoding` unless it begins with a byte-order mark.
     pub(super) fn new(input: R, encoding: &'static Encoding) -> Utf8Reader<R> {
         Utf8Reader {
             input,
-            decoder: encoding.new_decoder_without_bom_handling(),
-            name: encoding.name(),
+            decoder: encoding.new_decoder(),
             raw: Vec::new(),
             start: 0,
             ended: false,
@@ -135,7 +121,8 @@ impl<R: Read> Utf8Reader<R> {
                 } else {
                     "invalid character; the file is damaged or in another encoding"
                 };
-                self.pending_error = Some(format!("{} expected: {what}", self.name));
+                let name = self.decoder.encoding().name();
+                self.pending_error = Some(format!("{name} expected: {what}"));
             }
             self.finished = self.ended && result == DecoderResult::InputEmpty;
             if written > 0 || self.pending_error.is_some() {
@@ -169,6 +156,8 @@ impl<R: Read> Read for Utf8Reader<R> {
 
 #[cfg(test)]
 mod tests {
+    use encoding_rs::{UTF_16BE, UTF_16LE};
+
     use super::*;
 
     fn utf16(text: &str, big: bool) -> Vec<u8> {
@@ -189,36 +178,25 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_detected_by_its_bom_or_zero_bytes() {
-        for text in ["fruit\tapple\n", "ключ\tзначение\n", "鍵,値\r\n"] {
-            assert_eq!(
-                DetectedEncoding::detect(&utf16(text, false)).encoding,
-                UTF_16LE,
-                "{text}"
-            );
-            assert_eq!(
-                DetectedEncoding::detect(&utf16(text, true)).encoding,
-                UTF_16BE,
-                "{text}"
-            );
-            let marked = utf16(&format!("\u{feff}{text}"), false);
-            let mark = DetectedEncoding::detect(&marked);
-            assert_eq!((mark.encoding, mark.length), (UTF_16LE, 2));
+    fn a_byte_order_mark_decides_the_encoding() {
+        let marked = "\u{feff}上é\r\nrest";
+        for file in [marked.into(), utf16(marked, false), utf16(marked, true)] {
+            assert_eq!(decode_text(&file).expect("text"), "上é\r\nrest");
+            assert_eq!(read_first_line(&file[..]).expect("text"), "上é\r\n");
+            let text = decoded(&file, encoding_rs::WINDOWS_1252);
+            assert_eq!(text.expect("text"), "上é\r\nrest");
         }
     }
 
     #[test]
-    fn binary_values_are_not_utf16() {
-        for bytes in [
-            &b"\0\0\0\x01\tone\n\0\0\0\x02\ttwo\n"[..],
-            b"a\0\tb\nc\0\td\n",
-            b"a\tb\0\n",
-            b"abc\t\0\n",
-            b"ab\t\0\x01\n",
-            b"plain\ttext\n",
-            b"",
+    fn a_small_file_that_is_not_text_is_refused_with_the_cause() {
+        for (file, cause) in [
+            (b"K\xe4se\n".to_vec(), "UTF-8"),
+            (utf16("secret\n", false), "UTF-16"),
+            (utf16("secret\n", true), "UTF-16"),
         ] {
-            assert_eq!(DetectedEncoding::detect(bytes).encoding, UTF_8, "{bytes:?}");
+            assert!(decode_text(&file).is_err_and(|it| it.contains(cause)));
+            assert!(read_first_line(&file[..]).is_err_and(|it| it.to_string().contains(cause)));
         }
     }
 

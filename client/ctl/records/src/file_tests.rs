@@ -116,6 +116,22 @@ fn foreign_formats_are_refused_by_name() {
 }
 
 #[test]
+fn utf16_without_a_mark_is_refused_with_the_option_to_use() {
+    for text in [
+        "a\tb\n",
+        "a\tb",
+        "\nключ,значение\r\n",
+        "{\"key\":\"a\",\"value\":\"b\"}\n",
+    ] {
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let file = Vec::from_iter(text.encode_utf16().flat_map(to_bytes));
+            let problem = import(&file).expect_err(text);
+            assert!(problem.what.contains("--encoding utf-16le"), "{problem}");
+        }
+    }
+}
+
+#[test]
 fn suspicious_files_get_a_warning() {
     let warnings = |file: &str| import(file.as_bytes()).expect("records").1;
     for (file, warning) in [

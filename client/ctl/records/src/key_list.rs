@@ -2,14 +2,16 @@
 
 use std::io::Read;
 
-use super::encoding::DetectedEncoding;
+use encoding_rs::UTF_8;
+
 use super::text::Format;
 use super::{Decompressed, Lookahead, Problem};
 
 /// Maximum size of a list, after decompression.
 const LIST_BYTES_MAX: usize = 64 << 20;
 
-/// Reads all keys of a list in UTF-8 or UTF-16, which may be compressed. Blank lines are skipped.
+/// Reads all keys of a list, which may be compressed. It is UTF-8, or UTF-16 with a byte-order mark. Blank
+/// lines are skipped.
 ///
 /// # Errors
 /// The input cannot be read, is too long, has more than `keys_max` keys, or has a line that is not a key in `format`.
@@ -28,15 +30,15 @@ pub fn read_keys(
         let what = format!("the list has more than {LIST_BYTES_MAX} bytes");
         return Err(Problem::at(1, None, what));
     }
-    let detected = DetectedEncoding::detect(&bytes);
-    let (text, has_errors) =
-        (detected.encoding).decode_without_bom_handling(&bytes[detected.length..]);
+    let (text, _, has_errors) = UTF_8.decode(&bytes);
     let lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')));
     let parse = |(index, (number, line)): (usize, (u64, &str))| {
         let key = if index == keys_max {
             Err(format!(
                 "more than the {keys_max} keys that one command takes"
             ))
+        } else if line.contains('\0') {
+            Err(r"a zero byte: convert UTF-16 to UTF-8, or write the byte as \x00".to_owned())
         } else if has_errors && line.contains(char::REPLACEMENT_CHARACTER) {
             Err(r"not UTF-8: convert the file, or write such bytes as \xNN".to_owned())
         } else if line.contains('\t') {
@@ -82,6 +84,13 @@ mod tests {
             Vec::from_iter(utf16.flat_map(u16::to_le_bytes)),
         ] {
             assert_eq!(read(&file), Ok(vec!["é b".into(), b"a\xff".to_vec()]));
+        }
+    }
+
+    #[test]
+    fn utf16_without_a_mark_is_refused() {
+        for file in [b"a\0\n\0", b"\0a\0\n"] {
+            assert!(read(file).is_err_and(|it| it.contains("UTF-16")));
         }
     }
 

@@ -41,7 +41,7 @@ use tinykv_types::portable::Chunk;
 
 pub use collection::kind_named;
 pub use container::{Compression, Encoder};
-pub use encoding::TextEncoding;
+pub use encoding::{TextEncoding, decode_text, read_first_line};
 pub use escapes::Backslash;
 pub use json::WrittenRecord;
 pub use key_list::read_keys;

@@ -10,7 +10,7 @@ use tinykv_keys::{check_key, check_value};
 use super::cells::QuoteScanner;
 use super::container::{self, Compression};
 use super::document::Completeness;
-use super::encoding::{DetectedEncoding, Utf8Reader};
+use super::encoding::Utf8Reader;
 use super::layout::{Head, Layout};
 use super::lines::{Lines, strip_line_end};
 use super::sequence::SequenceChecker;
@@ -30,6 +30,9 @@ const ETCD_HAS_MORE: &str = "the file is incomplete: etcd had more keys than it 
 
 const NO_LINE_END: &str = "the last line has no line end; if the file was cut off, the last value is \
                            incomplete and records are missing";
+
+const ZERO_BYTE: &str = "a zero byte; for UTF-16 without a byte-order mark give --encoding utf-16le or \
+                         utf-16be, or keep the bytes of a table with --encoding bytes";
 
 /// The amount of input to wait for before detecting the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,30 +125,23 @@ impl Reader {
         if let Some(advice) = container::detect_unsupported(&raw).filter(|_| !is_bytes) {
             return Err(Problem::fatal(1, advice.to_owned()));
         }
-        let mark = DetectedEncoding::detect(&raw);
-        let encoding = match choices.encoding {
-            None => mark.encoding,
-            Some(TextEncoding::Bytes) => UTF_8,
-            Some(TextEncoding::Named(encoding)) => encoding,
+        let is_marked = Encoding::for_bom(&raw).is_some();
+        let source = match choices.encoding {
+            Some(TextEncoding::Named(named)) if named != UTF_8 => Some(named),
+            _ if is_marked && !is_bytes => Some(UTF_8),
+            None if first_line_has_zero(&raw) => {
+                return Err(Problem::fatal(1, ZERO_BYTE.to_owned()));
+            }
+            // The parsers check such input themselves, so that a bad byte fails only its record.
+            _ => None,
         };
-        let mark_length = match is_bytes {
-            true => 0,
-            false if mark.encoding == encoding => mark.length,
-            false => 0,
-        };
-        let raw = raw[mark_length..].to_vec();
-        let mut head = if encoding == UTF_8 {
-            raw.clone()
-        } else {
-            encoding
-                .decode_without_bom_handling(&raw)
-                .0
-                .into_owned()
-                .into_bytes()
+        let (mut head, encoding) = match source.map(|it| it.decode(&raw)) {
+            Some((head, encoding, _)) => (head.into_owned().into_bytes(), encoding),
+            None => (raw.clone(), UTF_8),
         };
         let mut text: Box<dyn Read + Send> = Box::new(Cursor::new(raw).chain(input));
-        if encoding != UTF_8 {
-            text = Box::new(Utf8Reader::new(text, encoding));
+        if let Some(source) = source {
+            text = Box::new(Utf8Reader::new(text, source));
         }
         let returns = &head[..head.len() - usize::from(!whole && !head.is_empty())];
         if !head.contains(&b'\n') && returns.contains(&b'\r') {
@@ -269,6 +265,15 @@ fn read_head(input: &mut impl Read, patience: Lookahead) -> io::Result<(Vec<u8>,
     }
     head.truncate(length);
     Ok((head, false))
+}
+
+/// Returns whether the first line that is not empty has a zero byte. `export` writes none there. UTF-16
+/// does, and could otherwise pass for a table of binary keys.
+fn first_line_has_zero(head: &[u8]) -> bool {
+    let mut lines = head.split(|byte| *byte == b'\n');
+    lines
+        .find(|it| !it.is_empty())
+        .is_some_and(|it| it.contains(&0))
 }
 
 /// A reader that converts bare carriage returns, the line endings of classic Mac OS, to newlines.

@@ -1,7 +1,7 @@
 //! `user add | list | remove | grant | revoke | password`. Secrets are hashed locally, so the
 //! placement driver never sees a new one in plain text.
 
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 
 use serde::Serialize;
 use serde_json::json;
@@ -196,14 +196,10 @@ async fn list(global: &Global) -> Result<(), Failure> {
 fn new_password(user: &str) -> Result<String, Failure> {
     let read = || {
         if !io::stdin().is_terminal() {
-            let mut line = String::new();
-            io::stdin()
-                .lock()
-                .take(2 * SECRET_BYTES_MAX as u64)
-                .read_line(&mut line)?;
-            return Ok(private::without_line_end(
-                line.trim_start_matches('\u{feff}'),
-            ));
+            // The limit leaves room for UTF-16, so that a long password is refused rather than cut.
+            let input = io::stdin().lock().take(4 * SECRET_BYTES_MAX as u64);
+            let line = tinykv_records::read_first_line(input)?;
+            return Ok(private::without_line_end(&line));
         }
         let typed = rpassword::prompt_password(format!("New password of {user}: "))?;
         if typed == rpassword::prompt_password("Once more: ")? {

@@ -138,7 +138,7 @@ fn read(path: &Path, range: &(Bytes, Bytes), kind: &KeyKind) -> Result<Option<Po
         Ok(it) if it.len() > BYTES_MAX => return Err(damaged()),
         Ok(_) => std::fs::read(path).map_err(unreadable)?,
     };
-    let text = str::from_utf8(&bytes).ok();
+    let text = tinykv_records::decode_text(&bytes).ok();
     let position: Position = text
         .and_then(|it| it.trim().parse().ok())
         .ok_or_else(damaged)?;
