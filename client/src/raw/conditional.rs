@@ -8,7 +8,6 @@ use tinykv_command::steps::{
 };
 use tinykv_command::value::StoredValue;
 use tinykv_keys::{check_key, check_value};
-use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::store::RawMutation;
 
 use super::expiry::ttl_ms;
@@ -125,39 +124,12 @@ impl RawClient {
             .into_iter()
             .map(write_step)
             .collect();
-        let mut list = StepList { expected, steps };
+        let list = StepList { expected, steps };
         if list.keys().next().is_none() {
             return Ok(true);
         }
-        // Below cluster version 9 a store compares the expiries too, so a mismatch is final only once a read
-        // has confirmed it.
-        while self
-            .execute(EncodedSteps::of(list.clone()), deadline)
-            .await?
-            .is_none()
-        {
-            let reads = StepList {
-                expected: Vec::new(),
-                steps: list
-                    .expected
-                    .iter()
-                    .map(|it| read_step(it.key.clone()))
-                    .collect(),
-            };
-            let current = self
-                .execute(EncodedSteps::of(reads), deadline)
-                .await?
-                .unwrap_or_default();
-            for (expected, current) in list.expected.iter_mut().zip(current) {
-                if payload(&expected.value) != payload(&current.previous)
-                    && !planted(Mutant::FenceRetriedBlindly)
-                {
-                    return Ok(false);
-                }
-                expected.value = current.previous;
-            }
-        }
-        Ok(true)
+        let outcomes = self.execute(EncodedSteps::of(list), deadline).await?;
+        Ok(outcomes.is_some())
     }
 
     /// Executes steps atomically, and returns the outcome of each. `access` says whether they may be resent.
@@ -200,7 +172,7 @@ impl RawClient {
             Ok(StepsOutcome::TooLong) => {
                 "the keys' values are too large to be read together".to_owned()
             }
-            Err(apart @ StepsError::Apart(_)) => format!("{apart}; that needs cluster version 4"),
+            Err(apart @ StepsError::Apart(_)) => apart.to_string(),
         };
         Err(Error::unsent(Reason::Refused { message }))
     }

@@ -80,7 +80,6 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiries {
     Compared,
-    /// Stores compare them nevertheless below cluster version 9.
     Ignored,
 }
 
@@ -105,8 +104,7 @@ impl RawClient {
         Ok(StepsOutcome::decode(&outcome).map_err(|error| unreadable_outcome(&error))?)
     }
 
-    /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
-    /// version is 4 or higher.
+    /// Like [`RawClient::transact`], but keys without a keyspace may span regions.
     #[doc(hidden)]
     pub async fn transact_anywhere(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
         self.transact_anywhere_until(steps, Expiries::Compared, self.deadline())
@@ -119,21 +117,12 @@ impl RawClient {
         expiries: Expiries,
         deadline: Duration,
     ) -> Result<Bytes, StepsError> {
-        let ends = steps.keys.first().zip(steps.keys.last());
-        let Some((first, last)) =
-            ends.filter(|(first, last)| first != last && !steps.has_keyspaces)
-        else {
+        let may_span_regions = steps.keys.len() > 1 && !steps.has_keyspaces;
+        let Some(first) = steps.keys.first().filter(|_| may_span_regions) else {
             return self.transact_until(steps, expiries, deadline).await;
         };
+        // The first key's leader takes no locks if it finds all keys in its region.
         let point = Point::At(first.clone());
-        let route = self.driver.locate(point.clone(), deadline).await?;
-        // Try the single-region call first: older stores support no other.
-        if route.bounds().contains(last) {
-            match self.transact_until(steps.clone(), expiries, deadline).await {
-                Err(StepsError::Apart(_)) => {}
-                ended => return ended,
-            }
-        }
         let request = |_: &Target| {
             Ok(RawWriteRequest {
                 command: steps.command.clone(),
@@ -145,11 +134,7 @@ impl RawClient {
             .driver
             .call_as(steps.access, point, deadline, request)
             .await?;
-        if response.outcome.is_empty() {
-            Err(StepsError::Apart([first.clone(), last.clone()]))
-        } else {
-            Ok(response.outcome)
-        }
+        Ok(response.outcome)
     }
 
     /// Sends a step list to the leader of the region that contains all its keys, and returns the
