@@ -482,7 +482,11 @@ fn error_from_status(status: &Status, message: String) -> CallError {
             message: status.message().to_owned(),
         },
         Code::Unavailable => CallError::NoLeader { message },
-        Code::Unimplemented => CallError::Unsupported,
+        // gRPC gives no text for an unknown method.
+        Code::Unimplemented => CallError::Refused {
+            kind: pdpb::ErrorType::Unknown,
+            message: "the placement driver does not know this call".to_owned(),
+        },
         _ => CallError::NoAnswer { cause: message },
     }
 }

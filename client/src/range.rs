@@ -83,8 +83,8 @@ pub struct Count {
     walk: Walk,
     /// Keys counted so far.
     pub count: u64,
-    /// Those with an expiry, unless a store of an older release has counted some keys.
-    pub expiring: Option<u64>,
+    /// Those with an expiry.
+    pub expiring: u64,
     /// The sum of their remaining times to live.
     pub ttl_ms_sum: u128,
 }
@@ -95,7 +95,7 @@ impl Count {
         Count {
             walk: Walk::new(Direction::Forward, lower, upper),
             count: 0,
-            expiring: Some(0),
+            expiring: 0,
             ttl_ms_sum: 0,
         }
     }
@@ -119,7 +119,7 @@ impl Visit for Count {
 
     fn on_answer(&mut self, route: &Route, counted: RawCountResponse) {
         self.count += counted.count;
-        self.expiring = self.expiring.zip(counted.expiring).map(|(a, b)| a + b);
+        self.expiring += counted.expiring.unwrap_or_default();
         self.ttl_ms_sum += u128::from(counted.ttl_ms_sum);
         if counted.resume_key.is_empty() {
             self.walk.finish_region(route);

@@ -9,7 +9,7 @@
 //! # }
 //! ```
 //!
-//! A [`Playground`] runs real processes, through the program `tinykv-ctl` of release 0.1.5 or later. The
+//! A [`Playground`] runs real processes, through the program `tinykv-ctl`. The
 //! environment variable `TINYKV_CTL` names that program; otherwise it is searched on the `PATH`. Other
 //! variables that begin with `TINYKV_` do not reach the cluster.
 
@@ -103,7 +103,7 @@ impl Playground {
     /// Starts a cluster with one store, and waits until it serves.
     ///
     /// # Errors
-    /// Fails if `tinykv-ctl` is missing or too old, or if the cluster is not ready within a minute.
+    /// Fails if `tinykv-ctl` is missing, or if the cluster is not ready within a minute.
     pub fn start() -> Result<Playground, PlaygroundError> {
         Playground::start_with(PlaygroundOptions::new())
     }
@@ -222,9 +222,6 @@ impl Process {
         }
         Err(failed(match text.trim() {
             "" => "`tinykv-ctl` has ended",
-            text if text.contains("'--free-ports'") => {
-                "`tinykv-ctl` is older than 0.1.5; install it again"
-            }
             text => text,
         }))
     }

@@ -2,7 +2,7 @@
 //!
 //! Waiters poll, so a holder that locks again at once would nearly always win. A waiter that has seen the lock
 //! change hands therefore reserves it, in a second key. Callers that have waited less long then leave the lock
-//! free. Safety does not depend on this: releases before 0.1.5 ignore the reservation.
+//! free. Safety does not depend on this.
 
 use std::time::Duration;
 

@@ -48,9 +48,6 @@ pub enum CallError {
         /// Placement's explanation.
         message: String,
     },
-    /// The placement driver's release does not support the request.
-    #[error("the placement driver is too old for this request")]
-    Unsupported,
     /// The responding member belongs to another cluster.
     #[error("the placement driver at {address} belongs to cluster {theirs}, not to cluster {ours}")]
     OtherCluster {
@@ -116,9 +113,6 @@ impl From<CallError> for LookupFailure {
             }
             CallError::OtherCluster { .. } => LookupFailure::Unreachable {
                 cause: error.to_string(),
-            },
-            CallError::Unsupported => LookupFailure::Unknown {
-                message: error.to_string(),
             },
         }
     }

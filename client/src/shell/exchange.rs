@@ -229,7 +229,7 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
     }
     match status.code() {
         Code::Unimplemented if status.message().is_empty() => Failure::Refused {
-            message: "its release does not know this call".to_owned(),
+            message: "the store does not know this call".to_owned(),
         },
         Code::InvalidArgument
         | Code::Unimplemented

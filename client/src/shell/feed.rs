@@ -149,17 +149,16 @@ impl Messages for FeedMessages {
 
 /// Converts a status that ends a watch into the equivalent response.
 fn terminal_response(status: Status) -> Result<ReadFeedResponse, Status> {
-    let (reason, message) = match status.code() {
-        Code::Unimplemented => (ending::Reason::NotUpgraded, "a store runs an older release"),
-        Code::PermissionDenied | Code::Unauthenticated => {
-            (ending::Reason::Denied, status.message())
-        }
-        _ => return Err(status),
-    };
+    if !matches!(
+        status.code(),
+        Code::PermissionDenied | Code::Unauthenticated
+    ) {
+        return Err(status);
+    }
     Ok(ReadFeedResponse {
         ending: Some(Ending {
-            reason: reason.into(),
-            message: message.to_owned(),
+            reason: ending::Reason::Denied.into(),
+            message: status.message().to_owned(),
         }),
         ..ReadFeedResponse::default()
     })

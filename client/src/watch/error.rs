@@ -54,12 +54,6 @@ pub enum WatchError {
         /// The store's explanation.
         message: String,
     },
-    /// A store's release or the cluster version is too old.
-    #[error("change feeds are not available: {message}; finish upgrading the cluster first")]
-    NotUpgraded {
-        /// The store's explanation.
-        message: String,
-    },
     /// The cluster's settings forbid change feeds.
     #[error("change feeds are disabled: {message}; set `watch_keep_ms` above 0 to enable them")]
     Disabled {

@@ -130,11 +130,9 @@ pub(super) fn to_watch_error(ending: feed::Ending) -> WatchError {
     match ending::Reason::try_from(ending.reason) {
         Ok(ending::Reason::HistoryGone) => WatchError::HistoryGone { message },
         Ok(ending::Reason::Denied) => WatchError::Denied { message },
-        Ok(ending::Reason::NotUpgraded) => WatchError::NotUpgraded { message },
         Ok(ending::Reason::Disabled) => WatchError::Disabled { message },
-        Ok(ending::Reason::Closed) | Err(_) => {
-            crate::Error::unsent(crate::Reason::Refused { message }).into()
-        }
+        // The cluster is closed, or this client does not know the reason.
+        _ => crate::Error::unsent(crate::Reason::Refused { message }).into(),
     }
 }
 

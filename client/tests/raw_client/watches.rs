@@ -98,7 +98,7 @@ async fn an_error_ends_the_stream_and_keeps_the_position() {
 }
 
 #[tokio::test]
-async fn invalid_watches_and_old_stores_have_their_own_errors() {
+async fn invalid_watches_have_their_own_errors() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let error = async |watch| client.watch(watch).await.expect_err("a refusal");
@@ -112,10 +112,6 @@ async fn invalid_watches_and_old_stores_have_their_own_errors() {
     let misplaced = error(Watch::key("a").resolved_every(SHORT)).await;
     assert!(misplaced.to_string().contains("use `confirmed_every`"));
     assert_eq!(fake.world().count("read_feed"), 0);
-    fake.world()
-        .inject(1, vec![Fault::Status(Code::Unimplemented); 8]);
-    let old = error(Watch::key("a")).await;
-    assert_matches!(old, WatchError::NotUpgraded { .. }, "{old}");
 }
 
 #[tokio::test]

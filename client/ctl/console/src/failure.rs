@@ -93,9 +93,7 @@ impl From<CallError> for Failure {
             CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
                 Failure::Refused(message)
             }
-            CallError::Unsupported | CallError::OtherCluster { .. } => {
-                Failure::Refused(error.to_string())
-            }
+            CallError::OtherCluster { .. } => Failure::Refused(error.to_string()),
         }
     }
 }

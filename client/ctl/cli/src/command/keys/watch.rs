@@ -1,6 +1,6 @@
 //! `watch`: prints the changes of a range of keys.
 //!
-//! It reads the range's change feed. On a cluster without feeds, a watch that needs none of their
+//! It reads the range's change feed. If feeds are disabled, a watch that needs none of their
 //! abilities subscribes to the stores instead.
 
 mod event;
@@ -19,7 +19,6 @@ use tinykv_console::global::{Global, seconds};
 use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output;
 use tinykv_console::range::prefix_end;
-use tinykv_keys::cluster_version::FEEDS_FROM;
 use tinykv_placement::view::StoreState;
 use tinykv_records::text::escaped;
 
@@ -71,10 +70,6 @@ impl Watch {
             .and_then(|it| it.end_torn_line())
             .map_err(|error| write_error(&error))?;
         let cluster = fetch_overview(&global.link()).await?;
-        let subscribe = || subscription::run(&range, self.limit, global);
-        if cluster.cluster_version < FEEDS_FROM && !self.needs_feed() {
-            return subscribe().await;
-        }
         let client = Client::connect(&self.kind, global).await?;
         let request = || match &saved {
             Some(position) => self.resume(position),
@@ -83,12 +78,8 @@ impl Watch {
         let watcher = match client.open(request).await {
             Ok(watcher) => watcher,
             // Feeds refuse the empty key as an empty range, but `watch ""` is accepted.
-            Err(
-                WatchError::NotUpgraded { .. }
-                | WatchError::EmptyRange
-                | WatchError::Disabled { .. },
-            ) if !self.needs_feed() => {
-                return subscribe().await;
+            Err(WatchError::EmptyRange | WatchError::Disabled { .. }) if !self.needs_feed() => {
+                return subscription::run(&range, self.limit, global).await;
             }
             Err(error) => return Err(self.explain_error(error)),
         };
