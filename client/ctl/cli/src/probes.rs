@@ -42,7 +42,6 @@ pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failur
 }
 
 async fn probe(channel: &Channel) -> Probe {
-    // Unlike `/readyz`, this page exists in all releases.
     let page = match channel.get("/health").await {
         Ok(page) => page,
         Err(error) => return Probe::Silent(error.to_string()),

@@ -92,9 +92,6 @@ impl Process {
 
     pub(crate) fn failure(&self, status: &Status) -> Failure {
         match status.code() {
-            Code::Unimplemented => {
-                Failure::Refused(format!("{} is too old for this: upgrade it", self.name))
-            }
             Code::Unavailable | Code::Cancelled | Code::Unknown => {
                 Failure::Unreachable(format!("{} does not answer", self.name))
             }

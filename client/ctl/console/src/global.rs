@@ -7,7 +7,6 @@ use bytes::Bytes;
 use tinykv_backup::KEY_FILE_VAR;
 use tinykv_client::placement::Link;
 use tinykv_client::{Credentials, Options, RawClient, TransactionOptions};
-use tinykv_proto::placement::OverviewRequest;
 use tinykv_records::text::Format;
 
 use crate::failure::Failure;
@@ -109,15 +108,6 @@ impl Global {
             deadline: self.call_timeout(),
         };
         RawClient::new_with(&self.placement, options, self.credentials.clone())
-    }
-
-    /// Asks the placement driver for the cluster version in force.
-    pub async fn cluster_version(&self) -> Result<u32, Failure> {
-        let overview = self
-            .link()
-            .call_until_answered(OverviewRequest::default())
-            .await?;
-        Ok(overview.cluster_version)
     }
 
     /// Returns the options of a client for transactional keys.

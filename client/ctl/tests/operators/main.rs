@@ -98,6 +98,7 @@ fn region(id: u64, start: &str, end: &str) -> placement::RegionStatus {
         }),
         leader: Some(peer(3)),
         complete: true,
+        state: "healthy".to_owned(),
         ..placement::RegionStatus::default()
     }
 }

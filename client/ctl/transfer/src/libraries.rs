@@ -3,17 +3,12 @@
 use bytes::Bytes;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
 use tinykv_records::text::escaped;
 use tinykv_redis::functions::{FunctionStore, find_refused};
 use tinykv_types::reply::Reply;
 
 /// Loads libraries, and replaces those of the same names. Fails with the titles of those that are refused.
 pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure> {
-    if texts.is_empty() {
-        return Ok(());
-    }
-    let has_functions = global.cluster_version().await? >= ALL_DATA_COMMANDS_FROM;
     let mut problems = Vec::new();
     for text in texts {
         let words = vec![
@@ -22,14 +17,7 @@ pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure
             "REPLACE".into(),
             text.clone(),
         ];
-        let loaded = if has_functions {
-            execute(global, words).await
-        } else {
-            Err(Failure::Refused(format!(
-                "they need cluster version {ALL_DATA_COMMANDS_FROM}"
-            )))
-        };
-        match loaded {
+        match execute(global, words).await {
             Err(Failure::Refused(reason)) => problems.push(format!(
                 "the functions of `{}` were not imported: {reason}",
                 title(text)

@@ -75,14 +75,7 @@ pub(super) fn region_from_proto(status: &RegionStatus) -> Region {
         approximate_size: status.approximate_size,
         approximate_keys: status.approximate_keys,
         complete: status.complete,
-        state: match status.state.as_str() {
-            // The placement of an older release does not classify regions.
-            "" if status.complete => "healthy",
-            "" if status.leader.is_none() || status.is_unavailable => "unavailable",
-            "" => "degraded",
-            state => state,
-        }
-        .to_owned(),
+        state: status.state.clone(),
         cause: status.cause.clone(),
         read_bytes_per_s: status.read_bytes_per_s,
         read_keys_per_s: status.read_keys_per_s,

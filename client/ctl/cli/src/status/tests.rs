@@ -193,11 +193,11 @@ fn an_unfinished_upgrade_and_a_wrong_clock_are_not_problems() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut answer = answer(stores, 6, 6);
     assert_eq!(Overview::of(&answer).notes, [""; 0]);
-    (answer.cluster_version, answer.cluster_version_possible) = (1, 2);
+    (answer.cluster_version, answer.cluster_version_possible) = (9, 10);
     answer.clock_ahead_ms = -61_500;
     let overview = Overview::of(&answer);
     assert!(overview.healthy);
-    assert!(overview.notes[0].contains("`tinykv-ctl config set cluster_version 2` raises it"));
+    assert!(overview.notes[0].contains("`tinykv-ctl config set cluster_version 10` raises it"));
     assert!(overview.notes[1].contains("is 61.5 s behind the cluster time"));
 }
 

@@ -30,7 +30,6 @@ use tinykv_console::global::Global;
 use tinykv_console::output;
 use tinykv_console::progress::Progress;
 use tinykv_console::signals::Interrupt;
-use tinykv_keys::cluster_version::REPLAY_FROM;
 use tinykv_records::Outcome;
 use tokio::sync::oneshot;
 
@@ -102,7 +101,7 @@ pub(super) fn predict_refusal(address: &Address) -> Option<String> {
 impl Follow<'_> {
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let source = |failure| self.address.attribute(failure);
-        warn(&self.check_requirements().await?);
+        warn(&self.check_requirements()?);
         let mut checkpoint = Checkpoint::new(Client::new(self.global));
         let stored = if self.replaces {
             None
@@ -148,7 +147,7 @@ impl Follow<'_> {
 
     /// Reads a snapshot as a new move would, and writes nothing.
     pub(super) async fn check(&self) -> Result<(), Failure> {
-        let warnings = self.check_requirements().await?;
+        let warnings = self.check_requirements()?;
         self.check_empty(&Checkpoint::new(Client::new(self.global)))
             .await?;
         let (mut link, Start::Snapshot(mut position) | Start::Stream(mut position)) =
@@ -169,16 +168,11 @@ impl Follow<'_> {
     }
 
     /// Reports what would otherwise fail only after the snapshot. Returns warnings.
-    async fn check_requirements(&self) -> Result<Vec<String>, Failure> {
+    fn check_requirements(&self) -> Result<Vec<String>, Failure> {
         if self.address.database.is_some() {
             return Err(Failure::Refused(
                 "--follow moves a whole server; remove the database from the URL".to_owned(),
             ));
-        }
-        if self.global.cluster_version().await? < REPLAY_FROM {
-            return Err(Failure::Refused(format!(
-                "--follow needs cluster version {REPLAY_FROM}; see `tinykv-ctl status`"
-            )));
         }
         Connection::open(self.address)
             .and_then(|mut it| {

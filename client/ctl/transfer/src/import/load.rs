@@ -1,14 +1,12 @@
 //! Writes the records of a batch that hold collections.
 //!
-//! A small collection is one unit. A long one goes through a draft, and may continue in the next batch. Below
-//! cluster version 7, its chunks go directly into the key.
+//! A small collection is one unit. A long one goes through a draft, and may continue in the next batch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tinykv_command::value::CollectionKind;
 use tinykv_records::Record;
 use tinykv_records::text::escaped;
 use tinykv_redis::units::SendError;
@@ -28,8 +26,6 @@ pub(super) struct Uploads(Arc<Mutex<BTreeMap<Bytes, Upload>>>);
 #[derive(Clone, Copy, Default)]
 struct Upload {
     draft: Option<DraftId>,
-    /// Whether the cluster has no drafts.
-    is_legacy: bool,
     /// The number of elements that the leader has acknowledged.
     end: u64,
 }
@@ -146,12 +142,7 @@ impl Uploads {
                 escaped(key)
             )));
         }
-        if !upload.is_legacy {
-            upload.build(client, key, chunk).await?;
-        }
-        if upload.is_legacy {
-            write_legacy(client, key, chunk.clone()).await?;
-        }
+        upload.build(client, key, chunk).await?;
         upload.end = chunk.end();
         if chunk.is_last {
             self.0.lock().remove(key)
@@ -179,30 +170,14 @@ impl Upload {
             };
             match send(client, key, request).await? {
                 Answer::Building(draft) => self.draft = Some(draft),
-                Answer::Unsupported if self.draft.is_none() => self.is_legacy = true,
-                Answer::Unsupported => {
-                    let why = "a store has not learned the new cluster version yet";
-                    return Err(SendError::Unavailable(why.to_owned()));
-                }
                 _ => break,
             }
-            if self.is_legacy || !chunk.is_last {
+            if !chunk.is_last {
                 break;
             }
         }
         Ok(())
     }
-}
-
-async fn write_legacy(client: &Client, key: &Bytes, chunk: Chunk) -> Result<(), SendError> {
-    for mut part in chunk.split() {
-        // The leader expects as many elements as the offset, but only a list keeps repeated ones.
-        if part.kind != CollectionKind::List {
-            part.offset = part.offset.min(1);
-        }
-        send(client, key, Request::Load(part.encode())).await?;
-    }
-    Ok(())
 }
 
 async fn send(client: &Client, key: &Bytes, request: Request) -> Result<Answer, SendError> {

@@ -56,11 +56,11 @@ pub(crate) enum ArchiveCommand {
 
 impl ArchiveCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let site = Site::connect(global.link());
+        let site = Site::new(global.link());
         match self {
             ArchiveCommand::Start(start) => start.run(global).await,
-            ArchiveCommand::Stop { force } => lifecycle::stop(&site.await?, force, global).await,
-            ArchiveCommand::Status { url: None } => show_status(&site.await?, global).await,
+            ArchiveCommand::Stop { force } => lifecycle::stop(&site, force, global).await,
+            ArchiveCommand::Status { url: None } => show_status(&site, global).await,
             ArchiveCommand::Status { url: Some(url) } => {
                 show_periods(&Archive::open(Location::open(&url)?).await?, global).await
             }
@@ -68,9 +68,7 @@ impl ArchiveCommand {
                 let archive = Archive::open(Location::open(&url)?).await?;
                 with_read_protection(&archive.place, verify(&archive, global)).await
             }
-            ArchiveCommand::SwitchOver { yes } => {
-                lifecycle::switch_over(&site.await?, yes, global).await
-            }
+            ArchiveCommand::SwitchOver { yes } => lifecycle::switch_over(&site, yes, global).await,
         }
     }
 }

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use tinykv_archive::{Archive, orders};
+use tinykv_archive::Archive;
 use tinykv_backup::{Cluster, Error, Keys, Location};
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::output;
-use tinykv_keys::cluster_version::ARCHIVES_FROM;
 use tinykv_proto::archive::archive_request::Step;
 use tinykv_proto::archive::{
     Adoption, ArchiveRequest, ArchiveResponse, Batch, Inspect, Record, Target,
@@ -20,16 +19,16 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for the stores to learn the cluster's role.
 const ROLE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A cluster that supports archives.
+/// A cluster, as the owner of an archive or as a standby.
 pub(super) struct Site {
     pub(super) cluster: Cluster,
 }
 
 impl Site {
-    pub(super) async fn connect(link: Link) -> Result<Site, Failure> {
-        let cluster = Cluster::new(link);
-        cluster.require_version(ARCHIVES_FROM, "archives").await?;
-        Ok(Site { cluster })
+    pub(super) fn new(link: Link) -> Site {
+        Site {
+            cluster: Cluster::new(link),
+        }
     }
 
     pub(super) async fn state(&self) -> Result<ArchiveRecordResponse, Error> {
@@ -57,10 +56,8 @@ impl Site {
         change: &dyn Fn(&mut Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
         loop {
-            let state = self.state().await?;
-            let mut next = state.record.unwrap_or_default();
+            let mut next = self.record().await?;
             change(&mut next)?;
-            orders::fit(&mut next, state.cluster_version);
             next.revision += 1;
             let request = ArchiveRecordRequest {
                 record: Some(next.clone()),

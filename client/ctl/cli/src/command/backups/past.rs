@@ -99,7 +99,7 @@ pub(super) async fn back_up(
         manifest::format_ms(wall_ms(&point.cut))
     ));
     let work = async |link: Link| {
-        let site = Site::connect(link).await?;
+        let site = Site::new(link);
         site.cluster.split_at(borders).await?;
         let (mut prefixes, mut missing) = (Vec::new(), vec![prefix]);
         // The outcome of a lock may depend on keys outside the prefix, whose locks may name further keys.

@@ -58,7 +58,7 @@ pub(crate) struct Follow {
 
 impl StandbyCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let site = Site::connect(global.link()).await?;
+        let site = Site::new(global.link());
         match self {
             StandbyCommand::Follow(follow) => follow.run(&site, global).await?,
             StandbyCommand::Status => {}

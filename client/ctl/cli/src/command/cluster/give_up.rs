@@ -20,8 +20,7 @@ const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The error after that time.
 const STOPPED: &str = "the new regions have not appeared: a store has a replica that the plan \
-    lacked, placement's leader has changed, or a store runs a release before 0.1.4; see `status`, \
-    and run the command again";
+    lacked, or placement's leader has changed; see `status`, and run the command again";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\

@@ -42,7 +42,7 @@ pub(crate) struct Start {
 impl Start {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let given = self.options.target(&self.url, None)?;
-        let site = Site::connect(global.link()).await?;
+        let site = Site::new(global.link());
         let state = site.state().await?;
         let record = state.record.unwrap_or_default();
         orders::start(&mut record.clone(), &given)?;

@@ -1,8 +1,5 @@
 //! The flags that choose what a backup contains, for `backup create` and `backup schedule`.
 
-use tinykv_backup::{Cluster, Error};
-use tinykv_console::output;
-use tinykv_keys::cluster_version::STATE_COPIES_FROM;
 use tinykv_proto::placement::BackupSchedule;
 
 #[derive(Debug, clap::Args)]
@@ -60,25 +57,10 @@ impl Contents {
     pub(super) fn is_given(&self) -> bool {
         self.one_moment
             || self.per_region
-            || self.names_parts()
+            || self.with_users
+            || self.with_settings
             || self.without_users
             || self.without_settings
-    }
-
-    /// Returns whether the cluster's backups can have users and settings. If not, fails if a flag asks for them.
-    pub(super) async fn check_parts(&self, cluster: &Cluster) -> Result<bool, Error> {
-        let subject = "users and settings in backups";
-        match cluster.require_version(STATE_COPIES_FROM, subject).await {
-            Err(Error::Refused(reason)) if !self.names_parts() => {
-                output::print_note(&format!("only keys are backed up, because {reason}"));
-                Ok(false)
-            }
-            checked => checked.map(|()| true),
-        }
-    }
-
-    fn names_parts(&self) -> bool {
-        self.with_users || self.with_settings
     }
 }
 

@@ -47,7 +47,6 @@ impl Create {
             without_settings: choices.without_settings,
             ..StartRequest::default()
         };
-        self.contents.check_parts(&cluster).await?;
         let goal = match (self.no_wait, request.is_per_region) {
             (false, _) => Goal::Complete,
             (true, false) => Goal::Captured,
@@ -55,8 +54,7 @@ impl Create {
         };
         let began = Instant::now();
         let backup = Backup::run(&cluster, &request, goal, global.timeout).await?;
-        // A store of 0.1.4 names no key.
-        let keys = KeyIds::of([backup.progress.key_id, request.key_id]);
+        let keys = KeyIds::of([backup.progress.key_id]);
         if self.no_wait {
             show_start(&backup, &request, &keys, global);
         } else {

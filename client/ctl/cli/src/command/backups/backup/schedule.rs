@@ -83,13 +83,12 @@ impl Schedule {
         }
         let choices = self.contents.choices(earlier.into());
         if choices != Choices::default() {
-            // An older placement would ignore them.
+            // Placement of 0.1.5 would ignore them.
             let subject = "schedules with --per-region, --without-users or --without-settings";
             cluster
                 .require_version(SCHEDULE_OPTIONS_FROM, subject)
                 .await?;
         }
-        let has_parts = self.contents.check_parts(cluster).await?;
         let to_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Ok(BackupSchedule {
             url: url.unwrap_or_else(|| earlier.url.clone()),
@@ -100,8 +99,8 @@ impl Schedule {
             without_settings: choices.without_settings,
             // Placement of 0.1.5 stores these instead.
             is_one_moment: !choices.is_per_region,
-            with_users: has_parts && !choices.without_users,
-            with_settings: has_parts && !choices.without_settings,
+            with_users: !choices.without_users,
+            with_settings: !choices.without_settings,
         })
     }
 }

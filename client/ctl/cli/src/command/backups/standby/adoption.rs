@@ -27,7 +27,7 @@ pub(super) struct Adoption {
     choices: pb::Adoption,
     /// Whether the standby stores its primary's configuration.
     is_stored: bool,
-    /// Otherwise, as below cluster version 9, the archive's is restored like a backup's.
+    /// Otherwise, as after a primary of 0.1.4, the archive's is restored like a backup's.
     restoration: ConfigurationPlan,
 }
 

@@ -7,7 +7,6 @@ use tinykv_archive::{Archive, orders};
 use tinykv_backup::Location;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_keys::cluster_version::FENCES_FROM;
 use tinykv_placement::archive::began_wall_ms;
 use tinykv_proto::archive::{Origin, Promotion, Record, Role};
 use tinykv_records::UtcTime;
@@ -144,12 +143,8 @@ async fn await_replay(site: &Site) -> Result<(), Failure> {
 
 pub(super) async fn cancel(site: &Site, global: &Global) -> Result<(), Failure> {
     site.order(&orders::cancel).await?;
-    let state = site.state().await?;
-    let source = state.record.unwrap_or_default().source;
-    // An older cluster version does not record how far the promotion has come.
-    let is_late = source
-        .as_ref()
-        .is_some_and(|it| it.is_closing || state.cluster_version < FENCES_FROM);
+    let source = site.record().await?.source;
+    let is_late = source.as_ref().is_some_and(|it| it.is_closing);
     let sentence = match source {
         None => "this cluster no longer tries to stop the old primary",
         Some(_) if is_late => {
