@@ -44,7 +44,8 @@ impl RawClient {
         request: Bytes,
         access: Access,
         is_short: bool,
-        (patience, overtime): (Duration, Duration),
+        patience: Duration,
+        overtime: Duration,
     ) -> Result<Bytes, Error> {
         let mut request = |_: &Target| {
             Ok(RawUnitsRequest {
@@ -52,15 +53,12 @@ impl RawClient {
                 request: request.clone(),
             })
         };
-        let times = (
-            self.driver.deadline_after(patience),
-            overtime.min(LIMIT_MAX),
-        );
         let called = Box::pin(self.driver.call_units(
             access,
             is_short,
             Point::At(home),
-            times,
+            self.driver.deadline_after(patience),
+            overtime.min(LIMIT_MAX),
             &mut request,
         ));
         Ok(called.await?.response)

@@ -38,7 +38,7 @@ pub(super) async fn exchange(
             sent = messages.send(Transport::InProcess(own), latest.saturating_sub(began)) => {
                 sent.unwrap_or_else(|status| Err(classify(&status, target.timeout)))
             }
-            failure = driver.give_up_read(target, None, (deadline, latest)) => Err(failure),
+            failure = driver.give_up_read(target, None, deadline, latest) => Err(failure),
         };
     }
     let pool = messages.pool();
@@ -52,12 +52,12 @@ pub(super) async fn exchange(
             Access::Write => driver.give_up_write(target, &connection, deadline).await,
             Access::Read if overtime.is_some() => {
                 driver
-                    .give_up_read(target, Some(&connection), (deadline, latest))
+                    .give_up_read(target, Some(&connection), deadline, latest)
                     .await
             }
             Access::Read => {
                 driver
-                    .give_up_long_poll(target, &connection, (deadline, call.deadline()))
+                    .give_up_long_poll(target, &connection, deadline, call.deadline())
                     .await
             }
         }

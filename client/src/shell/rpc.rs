@@ -99,7 +99,8 @@ impl Driver {
         access: Access,
         is_short: bool,
         point: Point,
-        (deadline, overtime): (Duration, Duration),
+        deadline: Duration,
+        overtime: Duration,
         request: MakeRequest<'_, store::RawUnitsRequest>,
     ) -> Result<store::RawUnitsResponse, Error> {
         let mut messages = MessagesOf::new(request, (access == Access::Read).then_some(overtime));

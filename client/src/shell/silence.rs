@@ -110,7 +110,8 @@ impl Driver {
         &self,
         target: &Target,
         connection: Option<&Connection>,
-        (earliest, latest): (Duration, Duration),
+        earliest: Duration,
+        latest: Duration,
     ) -> Failure {
         let received = || connection.map_or(0, |it| it.channel.traffic().received());
         let (mut look_up_at, mut before) = (earliest, received());
@@ -145,7 +146,8 @@ impl Driver {
         &self,
         target: &Target,
         connection: &Connection,
-        (mut deadline, latest): (Duration, Duration),
+        mut deadline: Duration,
+        latest: Duration,
     ) -> Failure {
         let (traffic, began) = (connection.channel.traffic(), deadline - target.timeout);
         loop {

@@ -273,8 +273,7 @@ impl Transaction {
             .await
             .map_err(|it| cluster.keyspace().strip_error_prefix(it))?;
         if let Some(reads) = &self.open.reads {
-            let times = (self.timestamp(), deadline);
-            validation::advance(reads, &before, (key, &grant), times).await?;
+            validation::advance(reads, &before, key, &grant, self.timestamp(), deadline).await?;
         }
         if let Some(locks) = &mut *self.open.reservations.lock() {
             locks.on_granted(stored, grant.as_of);

@@ -55,8 +55,10 @@ pub(super) struct Validation {
 pub(super) async fn advance(
     reads: &Mutex<Reads>,
     before: &Snapshot,
-    (key, grant): (&Bytes, &Grant),
-    (start, deadline): (Timestamp, Duration),
+    key: &Bytes,
+    grant: &Grant,
+    start: Timestamp,
+    deadline: Duration,
 ) -> Result<(), TransactionError> {
     // The key had the lock's value at `target`, and the reads had theirs there if `validated` counts them all.
     let (mut target, mut validated) = (grant.as_of.max(before.timestamp()), None);

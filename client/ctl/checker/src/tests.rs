@@ -358,13 +358,14 @@ fn of(key: &str, operation: Operation) -> Operation {
 /// A history of two registers and a scan that showed these values.
 fn scanned(
     history: Vec<Operation>,
-    times: (u64, u64),
+    begin: u64,
+    end: u64,
     reads: [(&str, Option<&str>); 2],
 ) -> Vec<Operation> {
     let read = |(key, value): (&str, Option<&str>)| Operation {
         client: 9,
         at_once: Some(1),
-        ..of(key, get(times.0, times.1, value))
+        ..of(key, get(begin, end, value))
     };
     history.into_iter().chain(reads.map(read)).collect()
 }
@@ -391,24 +392,24 @@ fn a_snapshot_of_coexisting_values_is_accepted() {
         [("x", Some("x2")), ("y", None)],
         [("x", Some("x2")), ("y", Some("y1"))],
     ] {
-        accepts(&scanned(two_registers(), (15, 55), reads));
+        accepts(&scanned(two_registers(), 15, 55, reads));
     }
 }
 
 #[test]
 fn a_snapshot_of_values_that_never_coexisted_is_torn() {
     let reads = [("x", Some("x1")), ("y", Some("y1"))];
-    is_torn(&scanned(two_registers(), (15, 65), reads));
+    is_torn(&scanned(two_registers(), 15, 65, reads));
 }
 
 #[test]
 fn a_stale_snapshot_is_rejected() {
-    for (times, reads) in [
+    for ((begin, end), reads) in [
         ((45, 65), [("x", Some("x1")), ("y", None)]),
         ((70, 80), [("x", Some("x2")), ("y", None)]),
         ((70, 80), [("x", Some("x9")), ("y", Some("y1"))]),
     ] {
-        rejects(&scanned(two_registers(), times, reads));
+        rejects(&scanned(two_registers(), begin, end, reads));
     }
 }
 
@@ -417,7 +418,7 @@ fn a_snapshot_may_include_an_open_write() {
     let mut history = two_registers();
     history.push(of("x", lost_put(25, "x3")));
     let reads = [("x", Some("x3")), ("y", Some("y1"))];
-    accepts(&scanned(history, (70, 80), reads));
+    accepts(&scanned(history, 70, 80, reads));
 }
 
 /// Both registers are 1, and a batch makes both 2.
@@ -448,13 +449,13 @@ fn a_partly_visible_batch_is_rejected() {
             [("x", Some("x1")), ("y", Some("y1"))],
             [("x", Some("x2")), ("y", Some("y2"))],
         ] {
-            accepts(&scanned(batch(is_known), (60, 70), reads));
+            accepts(&scanned(batch(is_known), 60, 70, reads));
         }
         for reads in [
             [("x", Some("x2")), ("y", Some("y1"))],
             [("x", Some("x1")), ("y", Some("y2"))],
         ] {
-            is_torn(&scanned(batch(is_known), (60, 70), reads));
+            is_torn(&scanned(batch(is_known), 60, 70, reads));
         }
     }
 }

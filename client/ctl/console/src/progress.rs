@@ -96,7 +96,7 @@ impl Progress {
     }
 
     /// Sets the absolute position, the total size and the record count.
-    pub fn set(&self, (bytes, bytes_total): (u64, u64), records: u64) {
+    pub fn set(&self, bytes: u64, bytes_total: u64, records: u64) {
         self.bar.set_length(bytes_total);
         self.advance(bytes.saturating_sub(self.bar.position()), records);
     }

@@ -36,8 +36,7 @@ struct World {
     refusal: Option<&'static str>,
     /// Number of times the operator was polled. It advances one step per poll.
     looks: u32,
-    /// The operator's final state and outcome message.
-    ending: (&'static str, &'static str),
+    ending: Ending,
     /// Number of polls after which the leader forgets the operator, as after a failover.
     forgets_after: Option<u32>,
     /// Number of overviews that the leader has returned.
@@ -66,7 +65,14 @@ fn header(error: Option<&str>) -> Option<pdpb::ResponseHeader> {
     })
 }
 
-fn operator(looks: u32, ending: (&str, &str)) -> placement::OperatorStatus {
+/// The final state of an operator, and its outcome message.
+#[derive(Clone, Copy, Debug, Default)]
+struct Ending {
+    state: &'static str,
+    outcome: &'static str,
+}
+
+fn operator(looks: u32, ending: Ending) -> placement::OperatorStatus {
     let is_running = looks < STEPS.len() as u32;
     placement::OperatorStatus {
         id: 12,
@@ -76,8 +82,8 @@ fn operator(looks: u32, ending: (&str, &str)) -> placement::OperatorStatus {
         reason: "an operator asked for it".to_owned(),
         steps: STEPS.map(str::to_owned).to_vec(),
         step: looks.min(2),
-        state: if is_running { "running" } else { ending.0 }.to_owned(),
-        outcome: if is_running { "" } else { ending.1 }.to_owned(),
+        state: if is_running { "running" } else { ending.state }.to_owned(),
+        outcome: if is_running { "" } else { ending.outcome }.to_owned(),
         ..placement::OperatorStatus::default()
     }
 }
@@ -220,7 +226,13 @@ impl Placement for Member {
         world.cancelled.push(request.into_inner());
         Ok(Response::new(placement::CancelOperatorResponse {
             header: header(None),
-            operator: Some(operator(9, ("cancelled", "by an operator"))),
+            operator: Some(operator(
+                9,
+                Ending {
+                    state: "cancelled",
+                    outcome: "by an operator",
+                },
+            )),
         }))
     }
 
@@ -406,7 +418,10 @@ struct Fake {
 impl Fake {
     async fn start() -> Fake {
         let world = Arc::new(Mutex::new(World {
-            ending: ("success", ""),
+            ending: Ending {
+                state: "success",
+                outcome: "",
+            },
             regions: vec![
                 region(1, "", "b"),
                 region(2, "b", "k"),
@@ -608,7 +623,10 @@ async fn a_placement_refusal_is_printed_verbatim() {
 #[tokio::test]
 async fn an_unsuccessful_operator_fails_the_command() {
     let fake = Fake::start().await;
-    fake.world().ending = ("timeout", "store 4 does not answer");
+    fake.world().ending = Ending {
+        state: "timeout",
+        outcome: "store 4 does not answer",
+    };
     let ran = fake
         .ctl(&["region", "add-peer", "2", "--store", "4", "--wait"])
         .await;

@@ -232,8 +232,8 @@ impl Export {
         let batches =
             BatchWriter::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
         let written = match &stopped {
-            Some(store) => stopped::copy(store, (&lower, &upper), &self.kind, batches),
-            None => live::copy(global, (lower, upper), &self, batches).await,
+            Some(store) => stopped::copy(store, &lower, &upper, &self.kind, batches),
+            None => live::copy(global, Scan::range(lower, upper), &self, batches).await,
         };
         let took = progress.finish();
         let exported = match written {

@@ -25,7 +25,7 @@ impl World {
     /// Stores a value and records the change.
     pub(crate) fn record(&mut self, key: &'static str, value: impl Into<Bytes>) {
         let (key, value) = (Bytes::from(key), value.into());
-        self.journal.changes.push(put((&key, &value)));
+        self.journal.changes.push(put(&key, &value));
         self.data.insert(key, value);
         self.journal.appended.send_replace(());
     }
@@ -58,7 +58,7 @@ impl World {
             Some(key) => {
                 page.listing = Some(pb::Listing {
                     values: range(&self.data, region, key, &cursor.end_key)
-                        .map(put)
+                        .map(|(key, value)| put(key, value))
                         .collect(),
                     end_key: cursor.end_key.clone(),
                     commit_ts_max: 0,
@@ -111,7 +111,7 @@ impl Node {
     }
 }
 
-fn put((key, value): (&Bytes, &Bytes)) -> pb::Change {
+fn put(key: &Bytes, value: &Bytes) -> pb::Change {
     pb::Change {
         key: key.clone(),
         value: Some(value.clone()),

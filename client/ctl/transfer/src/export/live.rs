@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use tinykv_client::Scan;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
@@ -20,15 +19,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Writes the records of a range, and reports whether the range has keys of the other kind.
 pub(super) async fn copy(
     global: &Global,
-    (lower, upper): (Bytes, Bytes),
+    range: Scan,
     export: &Export,
     mut batches: BatchWriter<'_>,
 ) -> Result<ExportSummary, CopyError> {
-    let range = Scan {
-        lower,
-        upper,
-        ..Scan::default()
-    };
     let kind = &export.kind;
     if kind.txn {
         let client = kind.connect(global).await.map_err(CopyError::read)?;

@@ -81,7 +81,8 @@ pub(super) fn open(dir: &Path) -> Result<StoppedStore, Failure> {
 /// Writes the raw or the transactional keys of a range, and reports what else the store holds.
 pub(super) fn copy(
     store: &StoppedStore,
-    (lower, upper): (&[u8], &[u8]),
+    lower: &[u8],
+    upper: &[u8],
     kind: &KeyKind,
     mut batches: BatchWriter<'_>,
 ) -> Result<ExportSummary, CopyError> {

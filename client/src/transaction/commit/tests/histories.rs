@@ -59,8 +59,10 @@ struct Client {
     unlocked: Vec<(Bytes, i64)>,
     /// Whether its present commit was in doubt.
     has_asked: bool,
-    /// Transfers that were committed for certain, and those that may have been.
-    told: (i64, i64),
+    /// Transfers that were committed for certain.
+    certain: i64,
+    /// Transfers that may have been committed.
+    doubtful: i64,
     is_dead: bool,
 }
 
@@ -137,7 +139,7 @@ impl World {
 }
 
 impl Client {
-    fn new(number: u64, told: (i64, i64), world: &mut World) -> Client {
+    fn new(number: u64, certain: i64, doubtful: i64, world: &mut World) -> Client {
         let from = world.draw(ACCOUNTS);
         let to = (from + 1 + world.draw(ACCOUNTS - 1)) % ACCOUNTS;
         Client {
@@ -149,7 +151,8 @@ impl Client {
             commit: Commit::default(),
             unlocked: Vec::new(),
             has_asked: false,
-            told,
+            certain,
+            doubtful,
             is_dead: false,
         }
     }
@@ -218,7 +221,7 @@ impl Client {
                     let key = key.clone();
                     world.send(move |store| store.commit(start, at, &key).is_ok());
                 }
-                *self = Client::new(self.number, (self.told.0 + 1, self.told.1), world);
+                *self = Client::new(self.number, self.certain + 1, self.doubtful, world);
             }
             Step::Failed(error) => self.fail(&error, world),
         }
@@ -259,7 +262,7 @@ impl Client {
                 world.send(move |store| store.finish(start, None, &key));
             }
         }
-        *self = Client::new(self.number, (self.told.0, self.told.1 + doubtful), world);
+        *self = Client::new(self.number, self.certain, self.doubtful + doubtful, world);
     }
 }
 
@@ -277,7 +280,7 @@ fn history(seed: u64) -> Seen {
         seen: Seen::default(),
     };
     let mut clients: Vec<Client> = (0..CLIENTS)
-        .map(|number| Client::new(number, (0, 0), &mut world))
+        .map(|number| Client::new(number, 0, 0, &mut world))
         .collect();
     for _ in 0..400 {
         match world.draw(200) {
@@ -321,7 +324,9 @@ fn history(seed: u64) -> Seen {
         };
         // Each undetermined transaction counts at most once, as does one whose outcome is not yet
         // reported.
-        let (certain, doubtful) = client.told;
+        let Client {
+            certain, doubtful, ..
+        } = client;
         let is_open = matches!(
             client.commit.step(),
             Step::Commit(_) | Step::Ask | Step::Committed(_)

@@ -193,7 +193,7 @@ async fn load(
     let (bar, mut healthy_at) = (Progress::new(Some(total)), Instant::now());
     let loaded = loop {
         let record = site.record().await?;
-        bar.set((record.source.map_or(0, |it| it.replayed_bytes), total), 0);
+        bar.set(record.source.map_or(0, |it| it.replayed_bytes), total, 0);
         if record.cut.is_some_and(|it| it.timestamp == until) {
             break Ok(());
         } else if record.error.is_empty() {

@@ -56,6 +56,14 @@ pub(crate) struct Watch {
     resolved_every: Option<Duration>,
 }
 
+/// The keys of a watch.
+#[derive(Debug, PartialEq, Eq)]
+struct WatchedRange {
+    start: Bytes,
+    /// Exclusive. Empty means unbounded.
+    end: Bytes,
+}
+
 impl Watch {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let range = self.range(global)?;
@@ -101,8 +109,7 @@ impl Watch {
         self.to.is_some() || self.values || self.position_file.is_some() || self.kind.txn
     }
 
-    /// Returns the start key and the exclusive end key. An empty end key means unbounded.
-    fn range(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
+    fn range(&self, global: &Global) -> Result<WatchedRange, Failure> {
         let start = global.parse_key(&self.key)?;
         let end = match &self.to {
             Some(end) => global.parse_key(end)?,
@@ -115,11 +122,12 @@ impl Watch {
                 escaped(&start)
             )));
         }
-        Ok((start, end))
+        Ok(WatchedRange { start, end })
     }
 
-    fn start(&self, (start, end): &(Bytes, Bytes)) -> watch::Watch {
-        let request = self.with_resolved(watch::Watch::range(start.clone(), end.clone()));
+    fn start(&self, range: &WatchedRange) -> watch::Watch {
+        let request =
+            self.with_resolved(watch::Watch::range(range.start.clone(), range.end.clone()));
         if self.values {
             request.with_values()
         } else {

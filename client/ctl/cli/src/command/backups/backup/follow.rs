@@ -114,7 +114,7 @@ impl Backup {
     }
 
     fn on_progress(&mut self, now: pb::Progress, bar: &Progress) {
-        bar.set((now.bytes_done, now.bytes), now.keys);
+        bar.set(now.bytes_done, now.bytes, now.keys);
         for reason in now
             .lost_moments
             .iter()

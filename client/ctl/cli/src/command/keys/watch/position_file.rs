@@ -11,7 +11,6 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use tinykv_client::watch::{Position, WatchError};
 use tinykv_console::failure::Failure;
 use tinykv_console::key_kind::KeyKind;
@@ -19,6 +18,7 @@ use tinykv_console::private::{self, FileMode};
 use tinykv_console::range::prefix_end;
 use tinykv_records::text::escaped;
 
+use super::WatchedRange;
 use super::feed::write_error;
 use super::stdout::Stdout;
 
@@ -88,7 +88,7 @@ impl PositionFile {
 /// Locks the file against other watches, and reads it. The lock lasts while its handle is open.
 pub(super) fn acquire(
     path: &Path,
-    range: &(Bytes, Bytes),
+    range: &WatchedRange,
     kind: &KeyKind,
 ) -> Result<(File, Option<Position>), Failure> {
     // A wrong path gets no lock file beside it.
@@ -120,7 +120,7 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 /// Reads the position of a watch on these keys. Returns `None` if the file does not exist.
-fn read(path: &Path, range: &(Bytes, Bytes), kind: &KeyKind) -> Result<Option<Position>, Failure> {
+fn read(path: &Path, range: &WatchedRange, kind: &KeyKind) -> Result<Option<Position>, Failure> {
     let unreadable = |error| file_error(path, &format!("cannot be read: {error}"));
     let damaged = || explain_error(path, &WatchError::DamagedPosition);
     let bytes = match path.metadata() {
@@ -142,13 +142,15 @@ fn read(path: &Path, range: &(Bytes, Bytes), kind: &KeyKind) -> Result<Option<Po
     let position: Position = text
         .and_then(|it| it.trim().parse().ok())
         .ok_or_else(damaged)?;
+    let (start, end) = position.range();
+    let saved = WatchedRange { start, end };
     let mismatch = match (position.is_transactional(), kind.txn) {
         (true, false) => "transactional keys: add --txn".to_owned(),
         (false, true) => "raw keys: omit --txn".to_owned(),
-        _ if position.range() == *range => return Ok(Some(position)),
+        _ if saved == *range => return Ok(Some(position)),
         _ => format!(
             "{}, not {}: watch the same keys",
-            describe_range(&position.range()),
+            describe_range(&saved),
             describe_range(range)
         ),
     };
@@ -187,7 +189,8 @@ fn write(path: &Path, position: &Position) -> Result<(), Failure> {
     private::write(path, &format!("{position}\n"), FileMode::Owner)
 }
 
-fn describe_range((start, end): &(Bytes, Bytes)) -> String {
+fn describe_range(range: &WatchedRange) -> String {
+    let WatchedRange { start, end } = range;
     let first = escaped(start);
     if end.strip_suffix(&[0]) == Some(&start[..]) {
         format!("the key `{first}`")

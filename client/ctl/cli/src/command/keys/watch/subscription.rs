@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, LocalBoxStream, SelectAll, StreamExt};
 use tinykv_console::failure::Failure;
@@ -14,6 +13,7 @@ use tinykv_proto::store::changes_client::ChangesClient;
 use tinykv_proto::store::{AppliedEntry, WatchRequest, WatchResponse};
 use tonic::{Code, Status, Streaming};
 
+use super::WatchedRange;
 use super::event::Event;
 use crate::processes::{self, Process};
 use crate::status::fetch_overview;
@@ -30,12 +30,15 @@ enum SubscriptionEvent {
 }
 
 pub(super) async fn run(
-    range: &(Bytes, Bytes),
+    range: &WatchedRange,
     limit: Option<usize>,
     global: &Global,
 ) -> Result<(), Failure> {
-    let ((start_key, end_key), link) = (range.clone(), global.link());
-    let request = &WatchRequest { start_key, end_key };
+    let link = global.link();
+    let request = &WatchRequest {
+        start_key: range.start.clone(),
+        end_key: range.end.clone(),
+    };
     let stores = async || {
         let all = processes::list_all(
             &fetch_overview(&link).await?,
