@@ -1,6 +1,5 @@
 //! The network thread of the blocking client.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -19,7 +18,7 @@ pub(super) struct Worker {
     /// The process that has the thread. A forked child has only this handle.
     process: u32,
     /// The thread ends when the last handle is dropped.
-    _running: Arc<oneshot::Sender<Infallible>>,
+    _running: Arc<oneshot::Sender<!>>,
 }
 
 impl Worker {

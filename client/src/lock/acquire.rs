@@ -30,7 +30,7 @@ use crate::retry::Access;
 use crate::{Error, RawClient};
 
 /// The valid TTLs. A shorter one would not outlast an election.
-const TTLS: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(366 * 86_400);
+const TTLS: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_hours(366 * 24);
 const LABEL_BYTES_MAX: usize = 64 << 10;
 
 /// The time for which an acquired lock first waits for its caller to be polled.

@@ -1,6 +1,5 @@
 //! The time for which a holder relies on its lock, and the renewals that extend it.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -175,7 +174,7 @@ impl Lease {
     }
 
     /// Keeps the client's list of the region's replicas current, for the day when placement is lost too.
-    async fn follow_replicas(&self) -> Infallible {
+    async fn follow_replicas(&self) -> ! {
         let (driver, point) = (&self.key.client.driver, Point::At(self.key.name.clone()));
         loop {
             driver.sleep_until(driver.now() + REPLICAS_INTERVAL).await;

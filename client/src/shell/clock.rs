@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Longer time limits, such as `Duration::MAX`, count as this one. Sums of a few of them fit every clock.
-pub(crate) const LIMIT_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
+pub(crate) const LIMIT_MAX: Duration = Duration::from_hours(30 * 365 * 24);
 
 /// Measures the time since the client was created, on the runtime's monotonic clock.
 #[derive(Clone, Copy, Debug)]

@@ -16,7 +16,6 @@ mod process;
 mod replicas;
 mod temporary;
 
-use std::convert::Infallible;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,7 +44,7 @@ pub(crate) use temporary::with_temporary_cluster;
 /// Polling interval for child processes and for cluster readiness.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for every region to have all its replicas.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_mins(1);
 /// Timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -200,7 +199,7 @@ async fn supervise(
     certificates: Option<&Certificates>,
     processes: &mut Vec<Process>,
     mut commands: Option<Commands>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     // Divide the memory budget, because the processes share one machine or container.
     let memory = system_budget() / planned.len() as u64;
     let memory = memory.max(BUDGET_MIN);

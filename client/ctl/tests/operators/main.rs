@@ -484,8 +484,8 @@ async fn ctl(member: &str, arguments: &[&str]) -> Ran {
     } = command.output().await.expect("the binary runs");
     Ran {
         code: status.code(),
-        out: String::from_utf8_lossy(&stdout).into_owned(),
-        err: String::from_utf8_lossy(&stderr).into_owned(),
+        out: String::from_utf8_lossy_owned(stdout),
+        err: String::from_utf8_lossy_owned(stderr),
     }
 }
 

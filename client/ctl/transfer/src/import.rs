@@ -63,7 +63,7 @@ use written_prefix::WrittenPrefix;
 const LINE_RANGES_MAX: usize = 20;
 
 /// An import waits for busy stores, until no batch has been written for this long.
-const BUSY_TIME_MAX: Duration = Duration::from_secs(600);
+const BUSY_TIME_MAX: Duration = Duration::from_mins(10);
 
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,5 @@
 //! The background task of a cache.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ impl Updater {
         self.state.write().error = Some(error);
     }
 
-    async fn follow(&self, mut watcher: Watcher) -> Result<Infallible, WatchError> {
+    async fn follow(&self, mut watcher: Watcher) -> Result<!, WatchError> {
         loop {
             let step = tokio::select! {
                 biased;

@@ -45,7 +45,7 @@ struct DamageLocation {
 
 impl DamageLocation {
     fn new(damage: Damage, format: Format) -> DamageLocation {
-        let key = |key: &[u8]| String::from_utf8_lossy(&format.print(key)).into_owned();
+        let key = |key: &[u8]| String::from_utf8_lossy_owned(format.print(key));
         DamageLocation {
             file: damage.path.display().to_string(),
             offset: damage.offset,

@@ -13,7 +13,7 @@ use tinykv_keys::VALUE_BYTES_MAX;
 use super::address::Address;
 use super::socket::Socket;
 
-pub(crate) const IO_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IO_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Limits of one reply.
 const REPLY_BYTES_MAX: usize = 512 << 20;

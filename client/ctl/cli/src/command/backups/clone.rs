@@ -18,7 +18,7 @@ use crate::processes::{self, Process};
 use crate::status::{fetch_overview, overview_with_regions};
 
 /// Timeout for a process to create its child, and for the clone to become ready.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Time for which a starting clone waits for a parent to list its children.
 const EXIT_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use super::recover::{confirm, format_stores};
 use super::wait::{Stage, poll_until_done};
 
 /// Time after which a replacement that has not happened is reported as stopped. It takes two heartbeats.
-const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(60);
+const REPLACEMENT_TIME_MAX: Duration = Duration::from_mins(1);
 
 /// The error after that time.
 const STOPPED: &str = "the new regions have not appeared: a store has a replica that the plan \

@@ -226,7 +226,7 @@ fn blocked_region(blocked: &BlockedRegion, format: Format) -> BlockedRow {
 }
 
 fn format_bounds(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
-    let text = |key: &Bytes| String::from_utf8_lossy(&format.print(key)).into_owned();
+    let text = |key: &Bytes| String::from_utf8_lossy_owned(format.print(key));
     keys.map_or_else(Default::default, |(start, end)| [text(start), text(end)])
 }
 

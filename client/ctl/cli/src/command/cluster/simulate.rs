@@ -16,7 +16,7 @@ pub(crate) use tinykv_proto::placement::simulate_request::Change;
 
 /// Default timeout of a simulation. Simulating thousands of moves takes longer than an ordinary
 /// call.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum SimulateCommand {

@@ -29,7 +29,7 @@ use verdict::Verdict;
 
 /// Default timeout for one region. It is long because stores read the data slowly, to avoid
 /// delaying other requests.
-const REGION_TIMEOUT: Duration = Duration::from_secs(120);
+const REGION_TIMEOUT: Duration = Duration::from_mins(2);
 /// Maximum time to retry a check while the region is moving or its store is busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between retries.

@@ -87,8 +87,7 @@ impl GrantRow {
                 Scope::Prefix(prefix) => (None, Some(prefix)),
                 Scope::Keyspace { id, prefix } => (Some(*id), Some(prefix)),
             };
-            let prefix =
-                prefix.map(|it| String::from_utf8_lossy(&global.format.print(it)).into_owned());
+            let prefix = prefix.map(|it| String::from_utf8_lossy_owned(global.format.print(it)));
             GrantRow {
                 level: grant.level,
                 keyspace,

@@ -187,9 +187,7 @@ impl Link {
             read(&mut body)?;
             body.limit() == 0
         };
-        is_whole
-            .then_some(())
-            .ok_or_else(|| io::Error::other("it does not end where the server says"))
+        is_whole.ok_or_else(|| io::Error::other("it does not end where the server says"))
     }
 
     fn consumed(&self) -> u64 {

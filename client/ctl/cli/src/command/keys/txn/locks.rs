@@ -48,7 +48,7 @@ struct LockRow {
 
 impl LockRow {
     fn new(format: Format, lock: &HeldLock) -> LockRow {
-        let text = |bytes: &[u8]| String::from_utf8_lossy(&format.print(bytes)).into_owned();
+        let text = |bytes: &[u8]| String::from_utf8_lossy_owned(format.print(bytes));
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         LockRow {
             key: text(&lock.key),
