@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tinykv_access::{Change, Grant, Policy, SecretHash};
-use tinykv_keys::cluster_version::{POLICY_FROM, REMOVED_USERS_FROM};
+use tinykv_keys::cluster_version::REMOVED_USERS_FROM;
 use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
@@ -110,12 +110,6 @@ impl Service {
         session: &Session,
     ) -> Result<u64, Status> {
         let version = self.group().state().read().cluster_version();
-        if version < POLICY_FROM {
-            return Err(Status::failed_precondition(format!(
-                "users need cluster version {POLICY_FROM}, and {version} is in force: once all processes have \
-                 the new release, run `tinykv-ctl config set cluster_version {POLICY_FROM}`"
-            )));
-        }
         let guard = session.guard();
         let mut next = guard
             .revise_policy(policy, steps)

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use tinykv_keys::cluster_version::{ARCHIVES_FROM, FENCES_FROM};
 use tinykv_process::security::{ChangeKind, Session};
 use tinykv_proto::archive::{Promotion, Record, Role};
 use tinykv_proto::metapb;
@@ -106,11 +105,8 @@ impl Service {
     }
 
     async fn store_configuration(&self, revision: u64, encoded: Bytes) -> Result<(), Status> {
-        let is_due = {
-            let state = self.group().state().read();
-            state.cluster_version() >= FENCES_FROM && *state.primary_configuration() != encoded
-        };
-        if is_due {
+        let is_changed = *self.group().state().read().primary_configuration() != encoded;
+        if is_changed {
             let command = Command::SetPrimaryConfiguration { revision, encoded };
             self.execute(&command).await?;
         }
@@ -135,13 +131,7 @@ impl Service {
     }
 
     async fn replace_archive(&self, next: &Record, session: Option<Session>) -> Result<(), Status> {
-        let state = self.group().state();
-        if state.read().cluster_version() < ARCHIVES_FROM {
-            return Err(Status::failed_precondition(format!(
-                "archives need cluster version {ARCHIVES_FROM}: run `tinykv-ctl config set \
-                 cluster_version {ARCHIVES_FROM}`"
-            )));
-        } else if next.encoded_len() > RECORD_BYTES_MAX {
+        if next.encoded_len() > RECORD_BYTES_MAX {
             return Err(Status::invalid_argument(
                 "the archive's URLs and prefixes exceed 1 MiB",
             ));
@@ -154,7 +144,7 @@ impl Service {
             is_closed,
             encoded: next.encode_to_vec().into(),
         };
-        let is_order = orders(next) != orders(&record(&state.read()));
+        let is_order = orders(next) != orders(&record(&self.group().state().read()));
         let line = session
             .filter(|_| is_order)
             .map(|it| it.begin_change(ChangeKind::Administrative, orders(next)));

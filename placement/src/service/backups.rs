@@ -2,7 +2,7 @@
 //!
 //! A cluster that refuses clients cannot be backed up. Its schedule is paused until a promotion.
 
-use tinykv_keys::cluster_version::{BACKUPS_FROM, SCHEDULE_OPTIONS_FROM};
+use tinykv_keys::cluster_version::SCHEDULE_OPTIONS_FROM;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, BackupsResponse};
@@ -44,7 +44,7 @@ impl Service {
 
 pub(super) fn status(state: &State, now_ms: u64) -> BackupStatus {
     let (backups, is_paused) = (state.backups(), refuses_clients(state));
-    let [is_one_moment, with_users, with_settings] = contents(state, backups);
+    let [is_one_moment, with_users, with_settings] = contents(backups);
     let schedule = (!backups.url.is_empty()).then(|| BackupSchedule {
         url: backups.url.clone(),
         every_ms: backups.every_ms,
@@ -71,21 +71,15 @@ pub(super) fn status(state: &State, now_ms: u64) -> BackupStatus {
 }
 
 /// Returns whether scheduled backups are of one moment, have users, and have settings.
-fn contents(state: &State, backups: &Backups) -> [bool; 3] {
-    let has_configuration = state.check_configuration_version().is_ok();
+fn contents(backups: &Backups) -> [bool; 3] {
     [
         !backups.is_per_region,
-        has_configuration && !backups.without_users,
-        has_configuration && !backups.without_settings,
+        !backups.without_users,
+        !backups.without_settings,
     ]
 }
 
 fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, String> {
-    if state.cluster_version() < BACKUPS_FROM {
-        return Err(format!(
-            "this needs cluster version {BACKUPS_FROM}: run `tinykv-ctl config set cluster_version {BACKUPS_FROM}`"
-        ));
-    }
     let mut next = state.backups().clone();
     match change {
         Change::Schedule(BackupSchedule {
@@ -122,7 +116,7 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
                 ..next
             };
             if !next.url.is_empty() {
-                next.former_flags = contents(state, &next);
+                next.former_flags = contents(&next);
             }
         }
         // A switch-over has interrupted this backup, which stays due.
@@ -172,17 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_schedule_without_options_has_all_that_its_version_allows() {
-        let contents = |version| {
-            let stored = Backups {
-                url: "/backups".to_owned(),
-                ..Backups::default()
-            };
-            let schedule = status(&state(version, stored), 0).schedule;
-            schedule.map(|it| [it.is_one_moment, it.with_users, it.with_settings])
+    fn a_stored_schedule_without_options_includes_everything() {
+        let stored = Backups {
+            url: "/backups".to_owned(),
+            ..Backups::default()
         };
-        assert_eq!(contents(6), Some([true, false, false]));
-        assert_eq!(contents(9), Some([true; 3]));
+        let schedule = status(&state(9, stored), 0).schedule;
+        let contents = schedule.map(|it| [it.is_one_moment, it.with_users, it.with_settings]);
+        assert_eq!(contents, Some([true; 3]));
     }
 
     #[test]

@@ -21,9 +21,6 @@ impl Service {
         self.require_leadership().await?;
         let header = Some(self.operator_header(request.header.as_ref())?);
         let state = self.group().state().read();
-        state
-            .check_configuration_version()
-            .map_err(Status::failed_precondition)?;
         let [mut users, mut settings] = state.configuration_rows().map(rows_to_proto);
         users.retain(|_| request.with_users);
         settings.retain(|_| request.with_settings);

@@ -1,6 +1,5 @@
 //! RPCs with which TiKV's clients read and set the GC safe point of transactional keys.
 
-use tinykv_keys::cluster_version::HISTORY_FROM;
 use tinykv_proto::{etcdserverpb, pdpb};
 use tonic::{Request, Response, Status};
 
@@ -116,12 +115,6 @@ impl Service {
 
     async fn change_history(&self, command: &Command) -> Result<Reply, Status> {
         let leadership = self.require_leadership().await?;
-        let version = self.group().state().read().cluster_version();
-        if version < HISTORY_FROM {
-            return Err(Status::failed_precondition(format!(
-                "this needs cluster version {HISTORY_FROM}, and {version} is in force"
-            )));
-        }
         let changed = self.group().propose(command, Some(leadership.term)).await;
         changed.map_err(|error| unavailable(&error))
     }

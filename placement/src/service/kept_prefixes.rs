@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tinykv_keys::RoutingKey;
-use tinykv_keys::cluster_version::KEPT_PREFIXES_FROM;
-use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::{self, Keeping, KeptPrefix};
 use tinykv_replica::Region;
 use tonic::Status;
 
-use super::{Service, error_header};
+use super::Service;
 use crate::state::{Command, State};
 
 fn display_key(key: &[u8]) -> RoutingKey {
@@ -43,17 +41,7 @@ impl Service {
             Keeping::End => Some(Command::ReleasePrefix { prefix }),
         };
         if let Some(command) = command {
-            let in_force = self.group().state().read().cluster_version();
-            header = if in_force < KEPT_PREFIXES_FROM {
-                let sentence = format!(
-                    "this needs cluster version {KEPT_PREFIXES_FROM}, and {in_force} is in \
-                         force: once all processes have the new release, run `tinykv-ctl config \
-                         set cluster_version {KEPT_PREFIXES_FROM}`"
-                );
-                error_header(header, ErrorType::InvalidValue, sentence)
-            } else {
-                self.change(header, &command).await?
-            };
+            header = self.change(header, &command).await?;
         }
         let state = self.group().state().read();
         let prefixes = state.kept_prefixes().iter().map(|prefix| KeptPrefix {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tinykv_proto::placement::{ChangeRuleRequest, ChangeRuleResponse, PlacementRuleStatus};
 use tonic::Status;
 
-use super::{Service, refusal_header};
+use super::Service;
 use crate::convert::rules::{rule_command, rule_to_proto, usage_to_proto};
 use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{PlacementRule, State};
@@ -20,11 +20,7 @@ impl Service {
         self.require_leadership().await?;
         let header = self.operator_header(request.header.as_ref())?;
         let command = rule_command(request).map_err(Status::invalid_argument)?;
-        let version = self.group().state().read().check_rules_version();
-        let header = match version {
-            Ok(()) => self.change(header, &command).await?,
-            Err(refusal) => refusal_header(header, &refusal),
-        };
+        let header = self.change(header, &command).await?;
         Ok(ChangeRuleResponse {
             header: Some(header),
         })
