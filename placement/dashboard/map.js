@@ -7,7 +7,7 @@ import { formatSelection, parseSelection } from "./selection.js";
  * @typedef {{space: string, key: string}} Name
  * @typedef {{start: string, end: string, names?: (Name | null)[], bytes: number}} KeyRange
  * @typedef {KeyRange & {region: number, regions: number, degraded: number, unavailable: number,
- *   window?: number[], is_unused?: boolean, is_selected: boolean, cells: Record<number, Cell | undefined>}} Column
+ *   window: number[], is_unused: boolean, is_selected: boolean, cells: Record<number, Cell | undefined>}} Column
  * @typedef {{id: number, notes: string[], events: {text: string, state: string, age_ms: number}[]}} Details
  * @typedef {{first: number, count: number, total: number, idle?: number, columns: Column[], store: Details | null,
  *   region: (Details & KeyRange & {keys: number}) | null}} RegionMap
@@ -137,9 +137,7 @@ export class MapView {
     const window = map.count < map.total ? [map.first, map.count] : undefined;
     this.#summary(map, stores);
 
-    // A leader of an older release folds nothing, and gives no windows.
-    const selections = map.columns.map((it, at) =>
-      it.regions > 1 ? { window: it.window ?? [map.first + at * map.columns[0].regions, it.regions] } : { window, region: it.region });
+    const selections = map.columns.map((it) => (it.regions > 1 ? { window: it.window } : { window, region: it.region }));
     const zones = new Map(network.stores.map((it) => [it.id, it.zone ?? ""]));
     const rows = [...new Set(zones.values())].sort().flatMap((zone, _, all) => [
       ...(all.length > 1 ? [tag("tr", "", tag("th", "zone", zone || "no zone"))] : []),
@@ -151,7 +149,7 @@ export class MapView {
     ]);
     const heads = map.columns.map((column, at) => {
       const header = this.#header(this.#selects(this.#head(column), selections[at]), `region ${column.region}`, column.is_selected);
-      header.classList.toggle("unused", column.is_unused === true);
+      header.classList.toggle("unused", column.is_unused);
       return header;
     });
     byId("map").className = this.#width() < LEVEL_KEY_PX_MIN * map.columns.length ? "narrow" : "";

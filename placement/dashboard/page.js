@@ -49,17 +49,16 @@ const help = (section) => Object.assign(tag("a", "help", "What to do"), { href: 
 const advice = (text, aside, command, section) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command), section ? help(section) : "");
 
 function showHealth({ verdict, problems, since_ms, now_ms }) {
-  const mood = verdict?.state === "unavailable" ? "bad" : problems.length || verdict?.degraded || verdict?.state === "closed" ? "warn" : "good";
-  // A leader of an older release gives no verdict.
-  say("verdict", verdict?.text ?? count(problems.length, "problem"), `answer ${mood}`);
+  const mood = verdict.state === "unavailable" ? "bad" : problems.length || verdict.degraded || verdict.state === "closed" ? "warn" : "good";
+  say("verdict", verdict.text, `answer ${mood}`);
   document.title = problems.length ? `(${problems.length}) TinyKV` : "TinyKV";
   const since = (ms) => `since ${clock(ms)}, for ${duration(now_ms - ms)}`;
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command, it.section)));
 }
 
-function showSafety({ verdict, regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, archive, integrity, rules = [] }) {
+function showSafety({ verdict, regions, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, archive, integrity, rules = [] }) {
   const fewest = Math.min(replicas, ...rules.map((it) => it.replicas));
-  const [lacking, isVerified] = [verdict?.degraded ?? regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
+  const [lacking, isVerified] = [verdict.degraded, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
   if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable`, "answer bad");
   else if (integrity?.damaged_replicas) say("risk", `${count(integrity.damaged_replicas, "replica")} damaged`, "answer warn");
   else if (lacking) say("risk", `${count(lacking, "region")} with fewer replicas than wanted`, "answer warn");
@@ -95,7 +94,7 @@ function showDisks({ stores, can_forecast }) {
   else say("fills", `Store ${first.id} ${first.is_full ? "is full" : `in ${duration(left(first))}, at the recent rate`}`, `answer ${mood(first)}`);
   update(byId("stores"), stores.map((store) => {
     const meter = tag("div", `meter ${mood(store) || "p50"}`);
-    // Stores of older versions do not report the size of their disk.
+    // The size of a disk is 0 if its store cannot read it.
     const size = store.disk_bytes || store.capacity_bytes;
     meter.style.setProperty("--used", `${Math.round(100 - (100 * store.free_bytes) / size) || 0}%`);
     const state = tag("span", `state ${{ up: "good", offline: "warn" }[store.state] ?? "bad"}`, store.state);

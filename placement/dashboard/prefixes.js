@@ -3,7 +3,7 @@
 /**
  * @typedef {{regions: number, size_bytes: number, keys: number, read_bytes_per_second: number,
  *   written_bytes_per_second: number}} Usage
- * @typedef {{prefix: string, usage?: Usage | null}} Rule
+ * @typedef {{prefix: string, usage: Usage | null}} Rule
  */
 
 /**
@@ -16,8 +16,8 @@ export function showPrefixes({ byId, tag, update, bytes, number, bound }, { rule
   const size = (rule) => rule.usage?.size_bytes ?? -1;
   /** @param {Rule} rule */
   const name = ({ prefix }) => (Object.hasOwn(prefix_names, prefix) ? bound("", prefix_names[prefix]) : prefix);
-  // The cluster's rule has no prefix, and a leader of an older release measures nothing.
-  const measured = rules.filter((it) => it.prefix && it.usage !== undefined).sort((one, other) => size(other) - size(one));
+  // The cluster's rule has no prefix.
+  const measured = rules.filter((it) => it.prefix).sort((one, other) => size(other) - size(one));
   byId("use").hidden = !measured.length;
   if (!measured.length) return;
   const [largest, unknown] = [measured[0], measured.filter((it) => !it.usage).length];

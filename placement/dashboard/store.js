@@ -30,11 +30,10 @@ export class StoreCharts {
 
   /**
    * Takes the selected store's samples from an event, and returns whether the charts have changed.
-   * @param {{map?: {store: {id: number} | null}, store_samples?: Sample[]}} state
+   * @param {{map?: {store: {id: number} | null}, store_samples: Sample[]}} state
    */
-  record({ map, store_samples }) {
-    // A leader of an older release has no samples by store.
-    const [store, added] = [store_samples && map?.store?.id, store_samples ?? []];
+  record({ map, store_samples: added }) {
+    const store = map?.store?.id;
     const isSame = store === this.#store;
     // A new connection repeats the samples of the period shown.
     const first = added[0]?.at_ms ?? Infinity;

@@ -164,13 +164,12 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     problems.sort_by_key(|it| it.kind != ProblemKind::Silent);
     let is_unheard = problems.iter().any(|it| it.kind == ProblemKind::Unheard);
     problems.extend(unserved_problems(overview, probes, is_unheard));
-    let accounted = overview.regions_complete
-        + overview.regions_without_majority
-        + verdict::health_counts(overview).moving;
+    let health = overview.health.unwrap_or_default();
+    let accounted = overview.regions_complete + overview.regions_without_majority + health.moving;
     let count = total.saturating_sub(accounted);
     let silent = overview.stores.iter().filter(|it| is_silent(it));
     if count > silent.map(|it| u64::from(it.regions)).sum() || (count > 0 && problems.is_empty()) {
-        let awaited = match verdict::health_counts(overview).leaderless {
+        let awaited = match health.leaderless {
             0 => "replicas",
             _ => "an election or for replicas",
         };

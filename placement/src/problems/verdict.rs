@@ -57,7 +57,7 @@ impl Verdict {
             leaderless,
             read_only,
             ..
-        } = health_counts(overview);
+        } = overview.health.unwrap_or_default();
         let total = overview.regions_total;
         let regions = |count| {
             format!(
@@ -122,15 +122,4 @@ impl Verdict {
             is_electing: leaderless > 0,
         }
     }
-}
-
-/// Returns the counts, or their closest equivalent from the placement of an older release.
-pub(super) fn health_counts(overview: &OverviewResponse) -> HealthCounts {
-    overview.health.unwrap_or(HealthCounts {
-        degraded: overview
-            .regions_total
-            .saturating_sub(overview.regions_complete + overview.regions_without_majority),
-        unavailable: overview.regions_without_majority,
-        ..HealthCounts::default()
-    })
 }

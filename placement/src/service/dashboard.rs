@@ -132,7 +132,6 @@ impl Service {
             "usages": usages,
             "since_ms": since,
             "regions": overview.regions_total,
-            "regions_complete": overview.regions_complete,
             "regions_unavailable": verdict.unavailable,
             "can_forecast": monitor.can_forecast(),
             "replicas": overview.settings.unwrap_or_default().replicas_wanted,
