@@ -84,10 +84,9 @@ impl<'a> Cluster<'a> {
 
     /// Returns whether a voter is damaged, and the region needs neither its vote nor its data.
     pub(super) fn may_discard(self, region: &RegionView, peer: Peer) -> bool {
-        // A store of an older release cannot verify a replica, and is trusted.
         let is_intact = |other: Peer| {
             self.integrity(other)
-                .is_none_or(|it| it.intact.contains(&other.id))
+                .is_some_and(|it| it.intact.contains(&other.id))
         };
         self.is_dispensable(region, peer)
             && region

@@ -105,8 +105,22 @@ impl World {
         store.heard_at = Some(NOW - Duration::from_secs(seconds));
     }
 
-    /// The store reports what it has of these regions as damaged.
+    /// The store reports what it has of these regions as damaged, and all other replicas are verified.
     fn damage(&mut self, id: u64, regions: impl IntoIterator<Item = u64>) {
+        self.report_damage(id, regions);
+        let regions = self.view.regions.values();
+        let peers: Vec<Peer> = regions.flat_map(|it| it.region.peers.clone()).collect();
+        // The rules ignore the verification of a peer that is damaged.
+        for peer in peers {
+            if let Some(store) = self.view.stores.get_mut(&peer.store) {
+                let integrity = store.stats.integrity.get_or_insert_default();
+                integrity.intact.insert(peer.id);
+            }
+        }
+    }
+
+    /// The store reports what it has of these regions as damaged.
+    fn report_damage(&mut self, id: u64, regions: impl IntoIterator<Item = u64>) {
         let stats = StoreStats {
             damaged_regions: regions.into_iter().collect(),
             ..StoreStats::default()

@@ -194,6 +194,16 @@ fn an_unreadable_voter_stays_until_another_replica_is_verified() {
 }
 
 #[test]
+fn a_store_without_a_report_on_integrity_does_not_count_as_verified() {
+    let mut world = World::new(3, 3);
+    world.region(1, &[1, 2, 3]);
+    world.report_damage(3, [1]);
+    assert_eq!(world.planned(), [""; 0]);
+    assert_eq!(verify(&mut world), [1, 2]);
+    assert_eq!(world.planned(), ["1: remove from 3 (damaged-replica)"]);
+}
+
+#[test]
 fn an_unreadable_leader_hands_over_before_it_is_replaced() {
     let world = unreadable_on(4, &[1, 2]);
     let action = Action::TransferLeader {
