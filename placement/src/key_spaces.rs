@@ -135,5 +135,5 @@ fn name_in_database(bound: &[u8]) -> Option<BoundName> {
 }
 
 fn serialize_hex<S: Serializer>(key: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&format!("{key:x}"))
+    serializer.serialize_str(&hex::encode(key))
 }

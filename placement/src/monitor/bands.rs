@@ -1,8 +1,6 @@
 //! Builds one column of the heat map by grouping the regions with traffic into a bounded number of
 //! bands.
 
-use std::fmt::Write;
-
 use serde::Serialize;
 use tinykv_keys::memcomparable;
 use tinykv_proto::explain::SampleResponse;
@@ -70,8 +68,8 @@ pub(super) fn from_samples(view: &ClusterView, answers: &[(StoreId, SampleRespon
             let (start, end) = (&regions.first()?.start, &regions.last()?.end);
             let names = name_bounds(start, end);
             Some(Band {
-                start: hex(start),
-                end: hex(end),
+                start: to_hex(start),
+                end: to_hex(end),
                 names: (names != [None, None]).then(|| Box::new(names)),
                 regions: regions.len(),
                 reads: band
@@ -90,12 +88,9 @@ pub(super) fn from_samples(view: &ClusterView, answers: &[(StoreId, SampleRespon
     bands.collect()
 }
 
-fn hex(bound: &[u8]) -> String {
-    let key = memcomparable::decode(bound).unwrap_or_else(|| bound.to_vec());
-    key.iter()
-        .take(KEY_BYTES_MAX)
-        .fold(String::new(), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("a string takes everything");
-            text
-        })
+/// Returns the start of the user's key at a bound.
+fn to_hex(bound: &[u8]) -> String {
+    let mut key = memcomparable::decode(bound).unwrap_or_else(|| bound.to_vec());
+    key.truncate(KEY_BYTES_MAX);
+    hex::encode(key)
 }

@@ -224,5 +224,5 @@ fn events(coordinator: &Coordinator, subject: Subject, now: Duration) -> Vec<Val
 fn to_hex(bound: &Bytes) -> String {
     let mut key = memcomparable::decode(bound).map_or_else(|| bound.clone(), Bytes::from);
     key.truncate(BOUND_BYTES_MAX);
-    format!("{key:x}")
+    hex::encode(key)
 }
