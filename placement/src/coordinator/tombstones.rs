@@ -28,7 +28,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// Minimum delay after a change before the stores' expected peers are recomputed.
 const RECOMPUTE_DELAY: Duration = Duration::from_secs(1);
 /// Time for which stores are asked to report their peers after any store has reported a tombstone.
-const PRESENCE_REQUEST_PERIOD: Duration = Duration::from_secs(60);
+const PRESENCE_REQUEST_PERIOD: Duration = Duration::from_mins(1);
 /// Number of matching reports required from each store.
 const MATCHING_REPORTS_MIN: u32 = 2;
 

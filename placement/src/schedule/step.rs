@@ -27,7 +27,7 @@ use crate::view::RegionView;
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 /// Timeout for a learner to catch up. It is extended by one second per [`LEARNER_BYTES_PER_SECOND`]
 /// of region size.
-const LEARNER_TIME_MAX: Duration = Duration::from_secs(60);
+const LEARNER_TIME_MAX: Duration = Duration::from_mins(1);
 /// The snapshot throughput that even a slow disk achieves.
 const LEARNER_BYTES_PER_SECOND: u64 = 1 << 20;
 /// Timeout for a split, in which the leader finds the keys, requests ids and applies the split.

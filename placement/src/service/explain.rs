@@ -22,7 +22,7 @@ use crate::state::{Command, Refusal};
 pub(super) const REGISTER: &str = "register";
 
 /// Time for which the overview lists such a refusal.
-const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(600);
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_mins(10);
 
 impl Service {
     pub(super) async fn explanation(

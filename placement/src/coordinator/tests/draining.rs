@@ -48,7 +48,7 @@ fn a_drain_completes_after_the_store_stays_empty() {
     let mut world = leaving();
     world.hold(true);
     assert_eq!(world.gone(), []);
-    world.pass(Duration::from_secs(60));
+    world.pass(Duration::from_mins(1));
     assert_eq!(world.gone(), [], "a peer is on it");
     assert_eq!(world.pace(), DrainProgress::default());
     world.hold(false);
@@ -83,7 +83,7 @@ fn a_cancelled_drain_never_completes() {
         life,
     };
     assert_eq!(world.state.apply(stay, &mut Vec::new()), Reply::Done);
-    world.pass(Duration::from_secs(60));
+    world.pass(Duration::from_mins(1));
     assert_eq!(world.gone(), []);
     assert_eq!(world.pace(), DrainProgress::default());
 }
@@ -94,7 +94,7 @@ fn a_silent_store_stays_while_it_may_have_unreported_regions() {
     let [left, right] = world.halves(b"m");
     let stays = |world: &mut World| {
         world.gone();
-        world.pass(Duration::from_secs(60));
+        world.pass(Duration::from_mins(1));
         world.gone().is_empty()
     };
     assert!(stays(&mut world), "no leader has confirmed the route");

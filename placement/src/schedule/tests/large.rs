@@ -69,7 +69,7 @@ fn the_work_of_a_store_follows_reports_transfers_and_silence() {
         (work(&world), world.view.regions.busiest().count()),
         ([0, 100], 1)
     );
-    world.view.advance_patrol(NOW + Duration::from_secs(60));
+    world.view.advance_patrol(NOW + Duration::from_mins(1));
     assert_eq!(
         (work(&world), world.view.regions.busiest().count()),
         ([0, 0], 0)

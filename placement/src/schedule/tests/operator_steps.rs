@@ -97,7 +97,7 @@ fn orders_are_sent_to_the_current_leader() {
 fn the_step_timeout_grows_with_the_region_size() {
     let mut world = adding();
     assert_eq!(
-        step(&mut world, NOW + Duration::from_secs(60)),
+        step(&mut world, NOW + Duration::from_mins(1)),
         "add learner 10001 on 3"
     );
     assert_eq!(step(&mut world, NOW + Duration::from_secs(61)), "timeout");
