@@ -356,7 +356,7 @@ impl Coordinator {
                         ("replace-replica", from.into_iter().chain(to).collect())
                     }
                 };
-                self.record_refusal(kind, (Some(region), stores), refusal.to_string(), now);
+                self.record_refusal(kind, Some(region), stores, refusal.to_string(), now);
             })?;
         Ok(self.admit(decision, ids, settings, now))
     }

@@ -38,7 +38,8 @@ impl Coordinator {
     pub(crate) fn record_refusal(
         &mut self,
         kind: &'static str,
-        (region, stores): (Option<GroupId>, Vec<StoreId>),
+        region: Option<GroupId>,
+        stores: Vec<StoreId>,
         sentence: String,
         at: Duration,
     ) {

@@ -91,7 +91,7 @@ impl Cluster<'_> {
                     routes
                         .gaps()
                         .into_iter()
-                        .flat_map(|gap| self.losses_in(gap)),
+                        .flat_map(|(start, end)| self.losses_in(start, end)),
                 );
             }
         }
@@ -185,7 +185,7 @@ impl Cluster<'_> {
     }
 
     /// Divides a gap at the bounds that no region may cross.
-    fn losses_in(self, (start, end): (&[u8], &[u8])) -> Vec<Loss> {
+    fn losses_in(self, start: &[u8], end: &[u8]) -> Vec<Loss> {
         let stores = self.view.stores.keys().copied();
         let is_absent =
             |id: &StoreId| matches!(self.state(*id), StoreState::Disconnected | StoreState::Down);

@@ -114,9 +114,8 @@ impl Service {
     ) {
         if let Some(leadership) = self.leader_loop().presumed_leadership() {
             let now = self.group().now();
-            leadership.update_coordinator(|it| {
-                it.record_refusal(kind, (None, vec![store]), sentence, now)
-            });
+            leadership
+                .update_coordinator(|it| it.record_refusal(kind, None, vec![store], sentence, now));
         }
     }
 }

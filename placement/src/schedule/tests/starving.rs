@@ -47,23 +47,27 @@ fn each_relapse_doubles_the_time_without_leaders() {
 }
 
 /// Sets the used and the spare processor time of store 1. The others use a tenth of their one core.
-fn set_cpu(world: &mut World, first: (u64, u64)) {
-    for (id, (used, spare)) in (1..).zip([first, (100, 900), (100, 900)]) {
+fn set_cpu(world: &mut World, used: u64, spare: u64) {
+    for (id, (used, spare)) in (1..).zip([(used, spare), (100, 900), (100, 900)]) {
         world.stats(id, |it| it.cpu = Some(CpuStats { used, spare }));
     }
 }
 
 #[test]
 fn a_store_that_uses_up_an_ordinary_capacity_is_not_starved() {
-    for (cpu, is_starved) in [
-        ((1_000, 0), false),
-        ((600, 400), false),
-        ((100, 0), true),
-        ((50, 950), true),
+    for (used, spare, is_starved) in [
+        (1_000, 0, false),
+        (600, 400, false),
+        (100, 0, true),
+        (50, 950, true),
     ] {
         let mut world = World::new(3, 3);
-        set_cpu(&mut world, cpu);
-        assert_eq!(report(&mut world, [95, 1, 1], 0), is_starved, "{cpu:?}");
+        set_cpu(&mut world, used, spare);
+        assert_eq!(
+            report(&mut world, [95, 1, 1], 0),
+            is_starved,
+            "{used} {spare}"
+        );
     }
 }
 
@@ -81,9 +85,9 @@ fn an_idle_store_is_starved_also_if_all_hosts_are_busy() {
 #[test]
 fn the_delay_that_follows_an_overload_is_excused_for_ten_seconds() {
     let mut world = World::new(3, 3);
-    set_cpu(&mut world, (1_000, 0));
+    set_cpu(&mut world, 1_000, 0);
     report(&mut world, [95, 1, 1], 0);
-    set_cpu(&mut world, (100, 900));
+    set_cpu(&mut world, 100, 900);
     let starved_at = (1..).find(|second| report(&mut world, [95, 1, 1], *second));
     assert_eq!(starved_at, Some(10));
 }
