@@ -110,7 +110,7 @@ impl Decision {
         action: Action,
         rule: Rule,
         facts: Vec<Fact>,
-        (store, count): StoreLoad,
+        chosen: StoreLoad,
         losers: Vec<RejectedStore>,
     ) -> Decision {
         Decision {
@@ -118,7 +118,7 @@ impl Decision {
             epoch: region.region.epoch,
             action,
             reason: Reason {
-                chosen: Some((store, i64::from(count))),
+                chosen: Some((chosen.store, i64::from(chosen.load))),
                 rejected: losers,
                 ..Reason::new(rule, facts)
             },

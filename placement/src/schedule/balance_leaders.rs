@@ -67,8 +67,8 @@ impl<'a> Balancer<'a> {
                 .best_transfer(&self.transfers, tolerance, &self.busy)?;
         let decision = self.decide(region, from, to);
         self.busy.insert(region.region.id);
-        self.loads.remove(from.0);
-        self.loads.add(to.0);
+        self.loads.remove(from.store);
+        self.loads.add(to.store);
         Some(decision)
     }
 
@@ -84,25 +84,29 @@ impl<'a> Balancer<'a> {
     }
 
     fn decide(&self, region: &RegionView, from: StoreLoad, to: StoreLoad) -> Decision {
-        let losers = self.loads.rejected_stores(from.0, to.0, |store, leaders| {
-            match self.cluster.may_lead(region, store) {
-                true if !self.cluster.rule_allows_leader(region, store) => Rejection::PlacementRule,
-                true => Rejection::Score(i64::from(leaders)),
-                false => Rejection::NotCaughtUp,
-            }
-        });
+        let losers = self
+            .loads
+            .rejected_stores(from.store, to.store, |store, leaders| {
+                match self.cluster.may_lead(region, store) {
+                    true if !self.cluster.rule_allows_leader(region, store) => {
+                        Rejection::PlacementRule
+                    }
+                    true => Rejection::Score(i64::from(leaders)),
+                    false => Rejection::NotCaughtUp,
+                }
+            });
         let facts = [
-            ("from store", from.0.0),
-            ("leaders there", u64::from(from.1)),
-            ("leaders at the target", u64::from(to.1)),
+            ("from store", from.store.0),
+            ("leaders there", u64::from(from.load)),
+            ("leaders at the target", u64::from(to.load)),
             (
                 "difference left alone",
                 u64::from(self.cluster.settings.leader_difference_max),
             ),
         ];
         let action = Action::TransferLeader {
-            from: from.0,
-            to: to.0,
+            from: from.store,
+            to: to.store,
         };
         Decision::new(
             region,

@@ -136,22 +136,23 @@ impl<'a> Balancer<'a> {
             .imbalanced_pairs(tolerance, self.cluster.view.patrol)
             .into_iter();
         let mut open = pairs.filter(|(_, to)| {
-            !self.additions.is_at_limit(to.0) && self.additions.room(to.0, Purpose::Balance) >= 0
+            !self.additions.is_at_limit(to.store)
+                && self.additions.room(to.store, Purpose::Balance) >= 0
         });
-        let (from, to, (region, peer)) =
-            open.find_map(|(from, to)| Some((from, to, self.choose(measure, from.0, to.0)?)))?;
+        let (from, to, (region, peer)) = open
+            .find_map(|(from, to)| Some((from, to, self.choose(measure, from.store, to.store)?)))?;
         let facts = [
-            ("from store", from.0.0),
-            (names[0], from.1.into()),
-            (names[1], to.1.into()),
+            ("from store", from.store.0),
+            (names[0], from.load.into()),
+            (names[1], to.load.into()),
             ("difference left alone", tolerance.into()),
         ];
         let decision = self.decide(region, peer, loads, Fact::list(facts), to);
         self.busy.insert(region.region.id);
-        self.additions.add(to.0, region);
-        self.loads.remove(from.0);
-        self.loads.add(to.0);
-        self.bytes.on_move(region, from.0, to.0);
+        self.additions.add(to.store, region);
+        self.loads.remove(from.store);
+        self.loads.add(to.store);
+        self.bytes.on_move(region, from.store, to.store);
         Some(decision)
     }
 
@@ -192,7 +193,7 @@ impl<'a> Balancer<'a> {
         facts: Vec<Fact>,
         to: StoreLoad,
     ) -> Decision {
-        let losers = loads.rejected_stores(peer.store, to.0, |store, regions| {
+        let losers = loads.rejected_stores(peer.store, to.store, |store, regions| {
             if region.region.peer_on(store).is_some() {
                 Rejection::HasPeer
             } else if !self.cluster.rule_allows_move(region, peer, store) {
@@ -208,7 +209,7 @@ impl<'a> Balancer<'a> {
         let action = Action::ReplaceReplica {
             old: peer.id,
             from: peer.store,
-            to: to.0,
+            to: to.store,
         };
         Decision::new(region, action, Rule::BalanceRegions, facts, to, losers)
     }

@@ -16,7 +16,7 @@ use tinykv_replica::StoreId;
 use super::ClusterModel;
 use super::cluster::Cluster;
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision, WINDOW_REGIONS};
 use crate::state::Settings;
 use crate::view::RegionView;
@@ -107,7 +107,7 @@ impl<'a> Evictor<'a> {
             action,
             Rule::EvictLeaders,
             self.facts(from),
-            (to, leaders),
+            StoreLoad::new(to, leaders),
             losers,
         ))
     }

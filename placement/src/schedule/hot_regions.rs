@@ -133,7 +133,7 @@ struct Move<'a> {
 
 impl Move<'_> {
     fn is_transfer(&self) -> bool {
-        self.region.region.peer_on(self.to.0).is_some()
+        self.region.region.peer_on(self.to.store).is_some()
     }
 
     fn moves_leader(&self) -> bool {
@@ -154,30 +154,30 @@ impl Move<'_> {
     fn loads_after(&self, now: Duration) -> [u32; 2] {
         let load = self.load(now);
         [
-            self.from.1.saturating_sub(load),
-            self.to.1.saturating_add(load),
+            self.from.load.saturating_sub(load),
+            self.to.load.saturating_add(load),
         ]
     }
 
     /// Returns half of the decrease in the sum of the squared loads, if the move keeps the margin.
     fn gain(&self, now: Duration) -> Option<u64> {
         let [_, target] = self.loads_after(now);
-        let margin = self.from.1.saturating_sub(target);
+        let margin = self.from.load.saturating_sub(target);
         let gain = u64::from(margin) * u64::from(self.load(now));
-        (margin > self.from.1 / MARGIN_DIVISOR).then_some(gain)
+        (margin > self.from.load / MARGIN_DIVISOR).then_some(gain)
     }
 }
 
 impl<'a> HotBalancer<'a> {
     fn next(&mut self) -> Option<Decision> {
-        let mut stores = Vec::from_iter(self.loads.counts.iter().map(|(id, load)| (*id, *load)));
-        stores.sort_by_key(|(_, load)| *load);
+        let mut stores = self.loads.to_vec();
+        stores.sort_by_key(|it| it.load);
         let (average, targets) = (average_load(&self.loads), self.targets(&stores));
-        stores.retain(|(_, load)| u64::from(*load) > average);
+        stores.retain(|it| u64::from(it.load) > average);
         let chosen = stores.into_iter().rev().find_map(|from| {
             let chosen = self.choose(from, &targets);
             if chosen.is_none() {
-                self.sources.remove(&from.0);
+                self.sources.remove(&from.store);
             }
             chosen
         })?;
@@ -185,9 +185,9 @@ impl<'a> HotBalancer<'a> {
         let [source, target] = chosen.loads_after(self.cluster.now);
         self.loads
             .counts
-            .extend([(chosen.from.0, source), (chosen.to.0, target)]);
+            .extend([(chosen.from.store, source), (chosen.to.store, target)]);
         if !chosen.is_transfer() {
-            self.additions.add(chosen.to.0, chosen.region);
+            self.additions.add(chosen.to.store, chosen.region);
         }
         self.busy.insert(decision.region);
         Some(decision)
@@ -205,12 +205,11 @@ impl<'a> HotBalancer<'a> {
 
     /// Chooses the best transfer from a store or, if there is none, the best move of a peer.
     fn choose(&self, from: StoreLoad, targets: &[StoreLoad]) -> Option<Move<'a>> {
-        let peers = self.sources.get(&from.0)?.iter().copied();
+        let peers = self.sources.get(&from.store)?.iter().copied();
         let peers = peers.filter(|(region, _)| !self.busy.contains(&region.region.id));
         let moves = peers.flat_map(|(region, peer)| {
             let voters = region.voters();
-            let voters =
-                voters.filter_map(|it| Some((it.store, *self.loads.counts.get(&it.store)?)));
+            let voters = voters.filter_map(|it| self.loads.get(it.store));
             let stores = voters.chain(targets.iter().copied());
             stores.map(move |to| Move {
                 region,
@@ -236,7 +235,7 @@ impl<'a> HotBalancer<'a> {
 
     /// Returns the reason why the target cannot take the peer or its leadership, whatever its load.
     fn why_rejected(&self, it: Move<'_>) -> Option<Rejection> {
-        let (region, to) = (it.region, it.to.0);
+        let (region, to) = (it.region, it.to.store);
         if it.moves_leader() && self.cluster.view.evicted.contains(&to) {
             Some(Rejection::Evicted)
         } else if (it.moves_leader() && !self.cluster.rule_allows_leader(region, to))
@@ -255,16 +254,16 @@ impl<'a> HotBalancer<'a> {
     }
 
     fn decide(&self, chosen: Move<'_>) -> Decision {
-        let (from, to) = (chosen.from.0, chosen.to.0);
+        let (from, to) = (chosen.from.store, chosen.to.store);
         let losers = self.loads.rejected_stores(from, to, |store, load| {
-            let to = (store, load);
+            let to = StoreLoad::new(store, load);
             self.why_rejected(Move { to, ..chosen })
                 .unwrap_or(Rejection::Score(i64::from(load)))
         });
         let facts = Fact::list([
             ("from store", from.0),
-            ("KiB/s there", u64::from(chosen.from.1)),
-            ("KiB/s at the target", u64::from(chosen.to.1)),
+            ("KiB/s there", u64::from(chosen.from.load)),
+            ("KiB/s at the target", u64::from(chosen.to.load)),
             (
                 "KiB/s of the region",
                 u64::from(chosen.load(self.cluster.now)),

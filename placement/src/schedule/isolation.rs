@@ -14,7 +14,7 @@ use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::{Purpose, RegionView};
 
@@ -91,7 +91,7 @@ impl IsolationPlanner<'_> {
             action,
             Rule::BadIsolation,
             Fact::list(facts),
-            (to, regions),
+            StoreLoad::new(to, regions),
             losers,
         ))
     }

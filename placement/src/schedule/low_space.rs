@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
 use super::store_bytes::to_mib;
-use super::store_loads::{StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::{Purpose, RegionView, StoreState};
 
@@ -94,7 +94,7 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
             action,
             Rule::LowSpace,
             facts,
-            (to, count),
+            StoreLoad::new(to, count),
             losers,
         ))
     });

@@ -10,7 +10,7 @@ use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, Rejection, Rule};
-use super::store_loads::{StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::{Purpose, RegionView};
 
@@ -47,7 +47,7 @@ pub(super) fn transfer(cluster: Cluster<'_>, planned: &[Decision], room: usize) 
             action,
             Rule::PreferredLeader,
             facts,
-            (to, leaders),
+            StoreLoad::new(to, leaders),
             losers,
         ))
     });
@@ -110,7 +110,7 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
             action,
             Rule::PreferredReplica,
             facts,
-            (to, count),
+            StoreLoad::new(to, count),
             losers,
         ))
     });

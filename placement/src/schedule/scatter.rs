@@ -96,26 +96,28 @@ impl<'a> Scatterer<'a> {
             .peers
             .imbalanced_pairs(TOLERANCE, self.cluster.view.patrol)
             .into_iter()
-            .filter(|(_, to)| !self.additions.is_at_limit(to.0))
-            .find_map(|(from, to)| Some((from, to, self.find_movable(from.0, to.0)?)))?;
+            .filter(|(_, to)| !self.additions.is_at_limit(to.store))
+            .find_map(|(from, to)| Some((from, to, self.find_movable(from.store, to.store)?)))?;
         self.busy.insert(region.region.id);
-        self.additions.add(to.0, region);
-        self.peers.remove(from.0);
-        self.peers.add(to.0);
-        let losers = self.peers.rejected_stores(from.0, to.0, |store, held| {
-            match region.region.peer_on(store) {
-                Some(_) => Rejection::HasPeer,
-                None if !self.cluster.rule_allows_move(region, peer, store) => {
-                    Rejection::PlacementRule
+        self.additions.add(to.store, region);
+        self.peers.remove(from.store);
+        self.peers.add(to.store);
+        let losers = self
+            .peers
+            .rejected_stores(from.store, to.store, |store, held| {
+                match region.region.peer_on(store) {
+                    Some(_) => Rejection::HasPeer,
+                    None if !self.cluster.rule_allows_move(region, peer, store) => {
+                        Rejection::PlacementRule
+                    }
+                    None if self.is_closer(region, peer, store) => Rejection::Isolation,
+                    None => Rejection::Score(i64::from(held)),
                 }
-                None if self.is_closer(region, peer, store) => Rejection::Isolation,
-                None => Rejection::Score(i64::from(held)),
-            }
-        });
+            });
         let action = Action::ReplaceReplica {
             old: peer.id,
-            from: from.0,
-            to: to.0,
+            from: from.store,
+            to: to.store,
         };
         let names = ["peers of the set there", "peers of the set at the target"];
         Some(decision(region, action, from, to, names, losers))
@@ -127,18 +129,22 @@ impl<'a> Scatterer<'a> {
             self.leaders
                 .best_transfer(&self.transfers, TOLERANCE, &self.busy)?;
         self.busy.insert(region.region.id);
-        self.leaders.remove(from.0);
-        self.leaders.add(to.0);
-        let losers = self.leaders.rejected_stores(from.0, to.0, |store, led| {
-            match self.cluster.may_lead(region, store) {
-                true if !self.cluster.rule_allows_leader(region, store) => Rejection::PlacementRule,
-                true => Rejection::Score(i64::from(led)),
-                false => Rejection::NotCaughtUp,
-            }
-        });
+        self.leaders.remove(from.store);
+        self.leaders.add(to.store);
+        let losers = self
+            .leaders
+            .rejected_stores(from.store, to.store, |store, led| {
+                match self.cluster.may_lead(region, store) {
+                    true if !self.cluster.rule_allows_leader(region, store) => {
+                        Rejection::PlacementRule
+                    }
+                    true => Rejection::Score(i64::from(led)),
+                    false => Rejection::NotCaughtUp,
+                }
+            });
         let action = Action::TransferLeader {
-            from: from.0,
-            to: to.0,
+            from: from.store,
+            to: to.store,
         };
         let names = [
             "leaders of the set there",
@@ -175,9 +181,9 @@ fn decision(
     losers: Vec<RejectedStore>,
 ) -> Decision {
     let facts = [
-        ("from store", from.0.0),
-        (there, u64::from(from.1)),
-        (at_target, u64::from(to.1)),
+        ("from store", from.store.0),
+        (there, u64::from(from.load)),
+        (at_target, u64::from(to.load)),
         ("difference left alone", u64::from(TOLERANCE)),
     ];
     Decision::new(region, action, Rule::Scatter, Fact::list(facts), to, losers)

@@ -62,7 +62,18 @@ pub(super) fn why_ineligible(stats: &StoreStats) -> Option<Rejection> {
 }
 
 /// A store with its count or load.
-pub(super) type StoreLoad = (StoreId, u32);
+#[derive(Clone, Copy)]
+pub(super) struct StoreLoad {
+    pub(super) store: StoreId,
+    /// A number of peers or leaders, a size or a rate, depending on the rule.
+    pub(super) load: u32,
+}
+
+impl StoreLoad {
+    pub(super) fn new(store: StoreId, load: u32) -> StoreLoad {
+        StoreLoad { store, load }
+    }
+}
 
 /// The count or load of each eligible store, including the effect of planned decisions.
 pub(super) struct StoreLoads {
@@ -176,6 +187,19 @@ impl StoreLoads {
         }
     }
 
+    /// Returns the eligible stores, by id.
+    pub(super) fn to_vec(&self) -> Vec<StoreLoad> {
+        let counts = self.counts.iter();
+        counts
+            .map(|(store, load)| StoreLoad::new(*store, *load))
+            .collect()
+    }
+
+    /// Returns a store with its load, if it is eligible.
+    pub(super) fn get(&self, store: StoreId) -> Option<StoreLoad> {
+        Some(StoreLoad::new(store, *self.counts.get(&store)?))
+    }
+
     /// Returns the pairs of source and target that differ by more than `tolerance`. The fullest
     /// source and the emptiest target come first.
     pub(super) fn imbalanced_pairs(
@@ -183,17 +207,17 @@ impl StoreLoads {
         tolerance: u32,
         patrol: Patrol,
     ) -> Vec<(StoreLoad, StoreLoad)> {
-        let mut donors: Vec<StoreLoad> = self.counts.iter().map(|(s, n)| (*s, *n)).collect();
-        donors.sort_by_key(|(store, count)| (std::cmp::Reverse(*count), *store));
+        let mut donors = self.to_vec();
+        donors.sort_by_key(|it| (std::cmp::Reverse(it.load), it.store));
         let mut takers = donors.clone();
-        takers.sort_by_key(|(store, count)| (*count, *store));
+        takers.sort_by_key(|it| (it.load, it.store));
         let [donors, takers] = [donors, takers].map(|mut first| {
             let others = first.split_off(first.len().min(PAIRED_STORES_MAX));
             first.extend(patrol.sample(&others, PAIRED_STORES_MAX));
             first
         });
         let uneven = |from: StoreLoad| {
-            let differ = move |to: &&StoreLoad| from.1.saturating_sub(to.1) > tolerance;
+            let differ = move |to: &&StoreLoad| from.load.saturating_sub(to.load) > tolerance;
             takers.iter().take_while(differ).map(move |to| (from, *to))
         };
         donors.iter().copied().flat_map(uneven).collect()
@@ -235,17 +259,17 @@ impl StoreLoads {
         tolerance: u32,
         busy: &BTreeSet<GroupId>,
     ) -> Option<(StoreLoad, StoreLoad, &'a RegionView)> {
-        let mut donors = Vec::from_iter(self.counts.iter().map(|(store, count)| (*store, *count)));
-        donors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let mut donors = self.to_vec();
+        donors.sort_by_key(|it| std::cmp::Reverse(it.load));
         donors.into_iter().find_map(|from| {
             let all = transfers
-                .get(&from.0)?
+                .get(&from.store)?
                 .iter()
-                .filter_map(|(region, to)| Some((from, (*to, *self.counts.get(to)?), *region)));
+                .filter_map(|(region, to)| Some((from, self.get(*to)?, *region)));
             let useful = all.filter(|(_, to, region)| {
-                from.1.saturating_sub(to.1) > tolerance && !busy.contains(&region.region.id)
+                from.load.saturating_sub(to.load) > tolerance && !busy.contains(&region.region.id)
             });
-            useful.min_by_key(|(_, (store, count), _)| (*count, *store))
+            useful.min_by_key(|(_, to, _)| (to.load, to.store))
         })
     }
 
