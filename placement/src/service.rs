@@ -20,6 +20,7 @@ mod history;
 mod joins;
 mod kept_prefixes;
 mod keyspaces;
+mod local_member;
 mod lock_waits;
 mod losses;
 mod map;
@@ -59,8 +60,9 @@ use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
 use crate::members::known::KnownMembers;
 use crate::monitor::Monitor;
-use crate::state::Refusal;
+use crate::state::{Command, Refusal, Reply};
 use client_kind::ClientKinds;
+use local_member::LocalMember;
 
 pub(crate) use explain::refused_stores;
 pub(crate) use map::MapQuery;
@@ -73,9 +75,6 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 /// Maximum time that a request waits for an election. It is just under the two-second timeout of
 /// released clients, some of which lose writes when a lookup fails (WIRE 2).
 const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1_900);
-
-/// Delay between two attempts to find the leader.
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The location of the placement leader.
 enum Leader {
@@ -92,7 +91,7 @@ pub struct Service {
 }
 
 struct Shared {
-    leader_loop: Arc<LeaderLoop>,
+    member: LocalMember,
     member_clients: Arc<MemberClients>,
     known_members: Arc<KnownMembers>,
     /// The members known at startup.
@@ -117,9 +116,10 @@ impl Service {
         known_members: Arc<KnownMembers>,
         budget_bytes: u64,
     ) -> Service {
+        let member = LocalMember::new(leader_loop, Arc::clone(&member_clients));
         Service {
             shared: Arc::new(Shared {
-                leader_loop,
+                member,
                 member_clients,
                 known_members,
                 initial_members: cluster.members().to_vec(),
@@ -150,108 +150,75 @@ impl Service {
         group.clock().ahead_ms(group.wall_clock(), group.now())
     }
 
+    /// Proposes a command that changes stores or settings, and updates the view from the result.
+    ///
+    /// # Errors
+    /// UNAVAILABLE if the command is not known to be applied. It is safe to retry.
+    pub async fn execute(&self, command: &Command) -> Result<Reply, Status> {
+        self.member().execute(command).await
+    }
+
     fn leader_loop(&self) -> &LeaderLoop {
-        &self.shared.leader_loop
+        self.member().leader_loop()
     }
 
     fn group(&self) -> &Group {
-        self.shared.leader_loop.group()
+        self.member().group()
     }
 
-    /// Returns this member's leadership, waiting for an election to finish. Fails with UNAVAILABLE
-    /// if this member is not the leader.
+    fn member(&self) -> &LocalMember {
+        &self.shared.member
+    }
+
+    // The handlers of `Service` use these short forms, which `LocalMember` documents.
+
     async fn require_leadership(&self) -> Result<Arc<Leadership>, Status> {
-        match self.find_leader().await {
-            Some(Leader::Local(leadership)) => Ok(leadership),
-            Some(Leader::Remote(_)) | None => Err(Status::unavailable(
-                "this member does not lead the placement group",
-            )),
-        }
+        self.member().require_leadership().await
     }
 
-    /// Finds the leader, waiting for an election to finish. Another member counts as the leader
-    /// only if it confirms that, because a direct call detects a dead leader sooner than Raft does.
     async fn find_leader(&self) -> Option<Leader> {
-        let search = async {
-            loop {
-                if let Some(leadership) =
-                    self.leader_loop().await_leadership(ELECTION_WAIT_MAX).await
-                {
-                    return Leader::Local(leadership);
-                }
-                if let Some(other) = self.group().known_leader().leader
-                    && self.confirms_leadership(other).await
-                {
-                    return Leader::Remote(other);
-                }
-                self.group().sleep(LEADER_POLL_INTERVAL).await;
-            }
-        };
-        self.group().with_timeout(ELECTION_WAIT_MAX, search).await
+        self.member().find_leader().await
     }
 
-    /// Asks a member whether it leads. A silent member is awaited only until Raft has given it up.
-    async fn confirms_leadership(&self, member: PeerId) -> bool {
-        let replaced = async {
-            while self.group().known_leader().leader == Some(member) {
-                self.group().sleep(LEADER_POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            answer = self.shared.member_clients.greet(member) => answer.is_ok_and(|it| it.leads),
-            () = replaced => false,
-        }
-    }
-
-    /// Checks a request's cluster id and its mark of the state, and builds the response header.
     fn header(
         &self,
         request: Option<&pdpb::RequestHeader>,
     ) -> Result<pdpb::ResponseHeader, Status> {
-        let own = self.cluster_id()?;
-        let asked = request.map_or(0, |header| header.cluster_id);
-        if asked != own {
-            return Err(Status::failed_precondition(format!(
-                "the request is for cluster {asked}, this is cluster {own}"
-            )));
-        }
-        let checked = self.group().check_mark(&mark_of(request));
-        checked.map_err(|reason| Status::unavailable(reason.to_string()))?;
-        Ok(success_header(own))
+        self.member().header(request)
     }
 
-    /// Like [`Service::header`], for a call that only stores may make. Such a caller's mark can prove
-    /// that this member must exit.
     fn store_header(
         &self,
         request: Option<&pdpb::RequestHeader>,
     ) -> Result<pdpb::ResponseHeader, Status> {
-        if let Some(header) =
-            request.filter(|it| self.cluster_id().is_ok_and(|own| own == it.cluster_id))
-        {
-            let succession = &self.leader_loop().succession;
-            succession.on_mark(self.group(), StoreId(header.sender_id), &mark_of(request));
-        }
-        self.header(request)
+        self.member().store_header(request)
     }
 
-    /// Like [`Service::header`], but accepts cluster id 0, because an administrator may not know
-    /// the id yet.
     fn operator_header(
         &self,
         request: Option<&pdpb::RequestHeader>,
     ) -> Result<pdpb::ResponseHeader, Status> {
-        match request.map_or(0, |header| header.cluster_id) {
-            0 => Ok(success_header(self.cluster_id()?)),
-            _ => self.header(request),
-        }
+        self.member().operator_header(request)
     }
 
-    /// Returns the cluster id. Fails with UNAVAILABLE until the first leader has chosen it.
     fn cluster_id(&self) -> Result<u64, Status> {
-        let id = self.group().state().read().cluster_id();
-        id.ok_or_else(|| Status::unavailable("the placement group is not ready yet"))
+        self.member().cluster_id()
+    }
+
+    async fn change(
+        &self,
+        header: pdpb::ResponseHeader,
+        command: &Command,
+    ) -> Result<pdpb::ResponseHeader, Status> {
+        self.member().change(header, command).await
+    }
+
+    fn record_refusal(&self, command: &Command, refusal: &Refusal) {
+        self.member().record_refusal(command, refusal);
+    }
+
+    fn record_store_refusal(&self, kind: &'static str, store: StoreId, sentence: String) {
+        self.member().record_store_refusal(kind, store, sentence);
     }
 }
 
@@ -260,13 +227,6 @@ async fn respond<T>(
     answer: impl Future<Output = Result<T, Status>>,
 ) -> Result<Response<T>, Status> {
     answer.await.map(Response::new)
-}
-
-fn mark_of(request: Option<&pdpb::RequestHeader>) -> pdpb::StateMark {
-    pdpb::StateMark {
-        generation: request.map_or(0, |it| it.generation),
-        ..request.and_then(|it| it.state_mark).unwrap_or_default()
-    }
 }
 
 fn success_header(cluster_id: u64) -> pdpb::ResponseHeader {

@@ -13,13 +13,10 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 use tonic::Status;
 
+use super::local_member::REGISTER;
 use super::{Service, error_header, to_millis};
 use crate::coordinator::{CancelRefusal, Coordinator, RefusalRecord};
 use crate::schedule::{Cluster, Operator, Reason, Rule, Scores};
-use crate::state::{Command, Refusal};
-
-/// The kind of a refused registration of a store.
-pub(super) const REGISTER: &str = "register";
 
 /// Time for which the overview lists such a refusal.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_mins(10);
@@ -87,36 +84,6 @@ impl Service {
             header: Some(header),
             explanation,
         })
-    }
-
-    /// Records a rejected command for a store.
-    pub(super) fn record_refusal(&self, command: &Command, refusal: &Refusal) {
-        let (kind, store) = match command {
-            Command::SetStoreLife { store, .. } => ("drain", store),
-            Command::EvictLeaders { store } => ("evict-leader", store),
-            Command::SetLabels { store, .. } => ("label", store),
-            Command::ForgetStore { store } => ("remove-tombstone", store),
-            Command::PutStore(store) | Command::StartStore { store, .. }
-                if *refusal != Refusal::NotBootstrapped =>
-            {
-                (REGISTER, &store.id)
-            }
-            _ => return,
-        };
-        self.record_store_refusal(kind, *store, refusal.to_string());
-    }
-
-    pub(super) fn record_store_refusal(
-        &self,
-        kind: &'static str,
-        store: StoreId,
-        sentence: String,
-    ) {
-        if let Some(leadership) = self.leader_loop().presumed_leadership() {
-            let now = self.group().now();
-            leadership
-                .update_coordinator(|it| it.record_refusal(kind, None, vec![store], sentence, now));
-        }
     }
 }
 

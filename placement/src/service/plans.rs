@@ -4,20 +4,19 @@
 
 use std::time::Duration;
 
-use super::Service;
+use crate::leader_loop::LeaderLoop;
 use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{Command, Refusal, Reply, State, StoreLifecycle};
 use crate::view::{Purpose, StoreState};
 
-impl Service {
-    /// Returns the refusal of a command that would leave more replicas without a store.
-    pub(super) fn plan_refusal(&self, command: &Command) -> Option<Refusal> {
-        subject(command)?;
-        let leadership = self.leader_loop().presumed_leadership()?;
-        let mut state = self.group().state().read().clone();
-        let mut view = leadership.coordinator().view().clone();
-        try_command(command, &mut state, &mut view, self.group().now()).err()
-    }
+/// Returns the refusal of a command that would leave more replicas without a store.
+pub(super) fn plan_refusal(leader_loop: &LeaderLoop, command: &Command) -> Option<Refusal> {
+    subject(command)?;
+    let leadership = leader_loop.presumed_leadership()?;
+    let group = leader_loop.group();
+    let mut state = group.state().read().clone();
+    let mut view = leadership.coordinator().view().clone();
+    try_command(command, &mut state, &mut view, group.now()).err()
 }
 
 /// Like [`try_command`], but a refusal leaves the state and the view unchanged.

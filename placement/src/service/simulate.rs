@@ -13,8 +13,8 @@ use tinykv_replica::StoreId;
 use tonic::Status;
 
 use super::explain::decision_to_proto;
+use super::local_member::CHANGE_BYTES_MAX;
 use super::plans::try_command;
-use super::stores::CHANGE_BYTES_MAX;
 use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
 use crate::convert::rules::rule_command;

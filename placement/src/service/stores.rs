@@ -8,7 +8,7 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 use tonic::Status;
 
-use super::explain::REGISTER;
+use super::local_member::REGISTER;
 use super::{Service, error_header, refusal_header, unavailable};
 use crate::convert::{
     feed_settings_to_proto, node_state, region_from_proto, removed_to_proto, state_copy,
@@ -19,17 +19,13 @@ use crate::leadership::Leadership;
 use crate::readiness::{Process, SupportedVersions};
 use crate::schedule::{Cluster, LoadSplit};
 use crate::state::{
-    Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
+    Command, IDS_PER_COMMAND_MAX, Refusal, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
     StoreLifecycle, StoreRecord,
 };
 use crate::view::{StoreState, StoreStats};
 
 /// Time for which a registration watches the store that it would replace. It is below a store's timeout.
 const HOLDER_WATCH_TIME: Duration = Duration::from_millis(2_400);
-
-/// Maximum size of the command for one change, in bytes. Valid ones are far smaller, but most are checked only
-/// when they are applied, which takes many times their size on each member.
-pub(super) const CHANGE_BYTES_MAX: usize = 1 << 20;
 
 /// Checks that a store's call comes from its registered data directory and process start (D9, M12).
 pub(super) fn check_sender(
@@ -185,48 +181,6 @@ impl Service {
             .await?;
         Ok(pdpb::PutClusterConfigResponse {
             header: Some(header),
-        })
-    }
-
-    /// Proposes a command that changes stores or settings, and updates the view from the result.
-    ///
-    /// # Errors
-    /// UNAVAILABLE if the command is not known to be applied. It is safe to retry.
-    pub async fn execute(&self, command: &Command) -> Result<Reply, Status> {
-        if let Some(refusal) = self.plan_refusal(command) {
-            return Ok(Reply::Refused(refusal));
-        }
-        let group = self.group();
-        let reply = group.propose(command, None).await;
-        let reply = reply.map_err(|error| unavailable(&error))?;
-        if let Some(leadership) = self.leader_loop().presumed_leadership() {
-            leadership.sync_view(&group.state().read());
-        }
-        Ok(reply)
-    }
-
-    /// Executes a command for an RPC, and adds any refusal to the response header `header`.
-    pub(super) async fn change(
-        &self,
-        header: pdpb::ResponseHeader,
-        command: &Command,
-    ) -> Result<pdpb::ResponseHeader, Status> {
-        if command.encode().len() > CHANGE_BYTES_MAX {
-            let sentence = format!("the change takes more than {CHANGE_BYTES_MAX} bytes");
-            let kind = pdpb::ErrorType::InvalidValue;
-            return Ok(error_header(header, kind, sentence));
-        }
-        Ok(match self.execute(command).await? {
-            Reply::Refused(reason) => {
-                self.record_refusal(command, &reason);
-                // Losing the bootstrap race is normal for all stores but one.
-                match reason {
-                    Refusal::AlreadyBootstrapped => tracing::debug!("refused: {reason}"),
-                    _ => tracing::warn!("refused: {reason}"),
-                }
-                refusal_header(header, &reason)
-            }
-            _ => header,
         })
     }
 
