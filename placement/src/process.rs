@@ -217,7 +217,7 @@ impl Member {
                 .add_service(KeyspaceServer::new(service.clone()))
                 .add_service(KvServer::new(service.clone()))
                 .add_service(RebuildServer::new(service.clone()))
-                .add_service(AccessServer::new(service.clone()))
+                .add_service(AccessServer::new(service.access()))
                 .add_service(MembersServer::new(service.clone()))
                 .add_service(PlacementServer::new(service))
                 .add_service(self.node.peer_service().into_server())

@@ -61,7 +61,11 @@ use crate::members::clients::MemberClients;
 use crate::members::known::KnownMembers;
 use crate::monitor::Monitor;
 use crate::state::{Command, Refusal, Reply};
+use access::{AccessService, PolicyLock};
+use archive::ArchiveService;
+use backups::BackupService;
 use client_kind::ClientKinds;
+use configuration::ConfigurationService;
 use local_member::LocalMember;
 
 pub(crate) use explain::refused_stores;
@@ -84,7 +88,8 @@ enum Leader {
     Remote(PeerId),
 }
 
-/// The implementation of all services. Cheap to clone.
+/// The implementation of the services for regions, stores and members. It passes the calls for
+/// archives and backups to their own types. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     shared: Arc<Shared>,
@@ -92,6 +97,10 @@ pub struct Service {
 
 struct Shared {
     member: LocalMember,
+    access: AccessService,
+    archives: ArchiveService,
+    backups: BackupService,
+    configuration: ConfigurationService,
     member_clients: Arc<MemberClients>,
     known_members: Arc<KnownMembers>,
     /// The members known at startup.
@@ -99,9 +108,6 @@ struct Shared {
     /// The member's memory budget.
     budget_bytes: u64,
     client_kinds: ClientKinds,
-    /// Serializes changes to the policy and the backup record, because each revision builds on the
-    /// previous one.
-    revision_lock: tokio::sync::Mutex<()>,
     /// Serializes simulations, each of which occupies a CPU core.
     simulation_lock: Arc<tokio::sync::Mutex<()>>,
     /// Locked after the state and the coordinator.
@@ -117,19 +123,28 @@ impl Service {
         budget_bytes: u64,
     ) -> Service {
         let member = LocalMember::new(leader_loop, Arc::clone(&member_clients));
+        let policy_lock = PolicyLock::default();
         Service {
             shared: Arc::new(Shared {
+                access: AccessService::new(member.clone(), Arc::clone(&policy_lock)),
+                archives: ArchiveService::new(member.clone(), Arc::clone(&policy_lock)),
+                backups: BackupService::new(member.clone()),
+                configuration: ConfigurationService::new(member.clone(), policy_lock),
                 member,
                 member_clients,
                 known_members,
                 initial_members: cluster.members().to_vec(),
                 budget_bytes,
                 client_kinds: ClientKinds::default(),
-                revision_lock: tokio::sync::Mutex::default(),
                 simulation_lock: Arc::default(),
                 monitor: parking_lot::Mutex::default(),
             }),
         }
+    }
+
+    /// Returns the service for users, roles and grants.
+    pub(crate) fn access(&self) -> AccessService {
+        self.shared.access.clone()
     }
 
     /// Returns this member's leadership if its lease is currently valid.

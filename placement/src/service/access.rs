@@ -9,16 +9,28 @@ use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
     ChangePolicyRequest, ChangePolicyResponse, GetPolicyRequest, GetPolicyResponse,
 };
+use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 
-use super::Service;
+use super::local_member::LocalMember;
 use crate::state::{Command, Reply};
 
 /// Maximum number of steps in one policy change.
 const STEPS_MAX: usize = 1024;
 
+/// Serializes changes to the policy, because each revision builds on the previous one. Promotions and
+/// restores change it too.
+pub(super) type PolicyLock = Arc<Mutex<()>>;
+
+/// The service that reads and changes the policy. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct AccessService {
+    member: LocalMember,
+    policy_lock: PolicyLock,
+}
+
 #[tonic::async_trait]
-impl Access for Service {
+impl Access for AccessService {
     async fn get_policy(
         &self,
         request: Request<GetPolicyRequest>,
@@ -52,7 +64,10 @@ impl Access for Service {
             }
         };
         Ok(Response::new(GetPolicyResponse {
-            header: Some(self.operator_header(request.get_ref().header.as_ref())?),
+            header: Some(
+                self.member
+                    .operator_header(request.get_ref().header.as_ref())?,
+            ),
             policy: encoded.into(),
         }))
     }
@@ -73,9 +88,9 @@ impl Access for Service {
             .map(Change::to_string)
             .collect::<Vec<_>>()
             .join("; ");
-        let _turn = self.shared.revision_lock.lock().await;
+        let _turn = self.policy_lock.lock().await;
         let policy = self.current_policy(session).await?;
-        let header = Some(self.operator_header(message.header.as_ref())?);
+        let header = Some(self.member.operator_header(message.header.as_ref())?);
         let mut needs = steps
             .iter()
             .filter_map(|step| step.required_grant(session.name().unwrap_or_default()));
@@ -93,11 +108,18 @@ impl Access for Service {
     }
 }
 
-impl Service {
+impl AccessService {
+    pub(super) fn new(member: LocalMember, policy_lock: PolicyLock) -> AccessService {
+        AccessService {
+            member,
+            policy_lock,
+        }
+    }
+
     /// Returns the current policy, and applies it to the session's further checks.
     async fn current_policy(&self, session: &Session) -> Result<Arc<Policy>, Status> {
-        self.require_leadership().await?;
-        let policy = self.group().state().read().policy();
+        self.member.require_leadership().await?;
+        let policy = self.member.group().state().read().policy();
         session.guard().adopt_policy(Arc::clone(&policy)).await;
         Ok(policy)
     }
@@ -109,7 +131,7 @@ impl Service {
         steps: &[Change],
         session: &Session,
     ) -> Result<u64, Status> {
-        let version = self.group().state().read().cluster_version();
+        let version = self.member.group().state().read().cluster_version();
         let guard = session.guard();
         let mut next = guard
             .revise_policy(policy, steps)
@@ -120,7 +142,10 @@ impl Service {
         check_lockout(&guard.policy(), &guard.enforced_policy(&next), session)?;
         let next = Arc::new(next);
         // Return UNKNOWN, because UNAVAILABLE would make the client resend the change.
-        let reply = self.execute(&Command::SetPolicy(Arc::clone(&next))).await;
+        let reply = self
+            .member
+            .execute(&Command::SetPolicy(Arc::clone(&next)))
+            .await;
         if let Reply::Refused(refusal) =
             reply.map_err(|status| Status::unknown(status.message()))?
         {

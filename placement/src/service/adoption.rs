@@ -8,8 +8,9 @@ use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
+use super::archive::ArchiveService;
 use super::configuration::decode;
-use super::{Service, plans};
+use super::plans;
 use crate::archive::record;
 use crate::collection::physical_ms;
 use crate::leadership::Leadership;
@@ -25,7 +26,7 @@ pub(super) struct PlannedAdoption {
     commands: Vec<Command>,
 }
 
-impl Service {
+impl ArchiveService {
     /// Plans a promotion with the operator's choices.
     pub(super) fn plan_adoption(
         &self,
@@ -33,7 +34,7 @@ impl Service {
         choices: &pb::Adoption,
         session: Option<&Session>,
     ) -> Result<PlannedAdoption, Status> {
-        let own = self.group().state().read().clone();
+        let own = self.member.group().state().read().clone();
         let record = record(&own);
         let is_stored = record
             .source
@@ -46,7 +47,7 @@ impl Service {
         let (mut adoption, mut obstacle) = (Adoption::default(), None);
         if let Some(primary) = decode(&saved.settings)?.filter(|_| !choices.keeps_settings) {
             let (mut state, mut view) = (own.clone(), leadership.coordinator().view().clone());
-            let now = self.group().now();
+            let now = self.member.group().now();
             let trial = &mut |it: &Command| plans::try_or_skip(it, &mut state, &mut view, now);
             adoption.add_settings(&own, &primary, trial);
         }
@@ -111,7 +112,7 @@ impl Service {
         let line = line.map(|it| it.begin_change(ChangeKind::Administrative, action));
         let executed = async {
             for command in &commands {
-                if let Reply::Refused(refusal) = self.execute(command).await? {
+                if let Reply::Refused(refusal) = self.member.execute(command).await? {
                     return Err(Status::failed_precondition(refusal.to_string()));
                 }
             }
@@ -122,7 +123,7 @@ impl Service {
             line.end(executed.as_ref().err().map(Status::message));
         }
         executed.map(|()| AdoptionPlan {
-            policy_revision: self.group().state().read().policy().revision,
+            policy_revision: self.member.group().state().read().policy().revision,
             ..plan
         })
     }
@@ -131,7 +132,7 @@ impl Service {
     ///
     /// Expiries are in the primary's time, and a promoted standby compares them with its own.
     fn clock_problem(&self, record: &Record) -> Option<String> {
-        let (cut, group) = (record.cut?, self.group());
+        let (cut, group) = (record.cut?, self.member.group());
         let (cut_ms, own_ms) = (physical_ms(cut.timestamp), group.time_ms());
         let lead_ms = cut_ms.saturating_sub(own_ms);
         if lead_ms > DIFFERENCE_MS_MAX {

@@ -10,7 +10,9 @@ use tinykv_proto::metapb;
 use tinykv_proto::placement::{ArchiveRecordRequest, ArchiveRecordResponse, Configuration};
 use tonic::{Request, Status};
 
-use super::{Service, unavailable};
+use super::access::PolicyLock;
+use super::local_member::LocalMember;
+use super::unavailable;
 use crate::archive::record;
 use crate::collection::physical_ms;
 use crate::convert::rows_to_proto;
@@ -23,7 +25,20 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 /// the clock has caught up.
 const SKIP_MS_MAX: u64 = 24 * 3_600_000;
 
-impl Service {
+/// The handlers for the record of an archive or standby.
+pub(super) struct ArchiveService {
+    pub(super) member: LocalMember,
+    policy_lock: PolicyLock,
+}
+
+impl ArchiveService {
+    pub(super) fn new(member: LocalMember, policy_lock: PolicyLock) -> ArchiveService {
+        ArchiveService {
+            member,
+            policy_lock,
+        }
+    }
+
     pub(super) async fn change_archive(
         &self,
         request: Request<ArchiveRecordRequest>,
@@ -32,8 +47,8 @@ impl Service {
             request.extensions().get::<Session>().cloned(),
             request.into_inner(),
         );
-        let leadership = self.require_leadership().await?;
-        let header = Some(self.operator_header(request.header.as_ref())?);
+        let leadership = self.member.require_leadership().await?;
+        let header = Some(self.member.operator_header(request.header.as_ref())?);
         let is_from_coordinator =
             request.wants_configuration || request.primary_configuration.is_some();
         if let Some(session) = session.as_ref().filter(|_| is_from_coordinator) {
@@ -48,7 +63,7 @@ impl Service {
         }
         let mut plan = None;
         if let Some(choices) = &request.adoption {
-            let _turn = self.shared.revision_lock.lock().await;
+            let _turn = self.policy_lock.lock().await;
             let planned = self.plan_adoption(&leadership, choices, session.as_ref())?;
             plan = Some(if request.adopts {
                 self.adopt(planned, session).await?
@@ -60,8 +75,8 @@ impl Service {
             Some(above) => self.timestamp_above(&leadership, above).await?,
             None => 0,
         };
-        let time_ms = self.group().time_ms();
-        let state = self.group().state().read();
+        let time_ms = self.member.group().time_ms();
+        let state = self.member.group().state().read();
         let stores = state.present_stores().map(|id| metapb::Store {
             id: id.0,
             address: state.stores()[&id].address.clone(),
@@ -71,7 +86,7 @@ impl Service {
             header,
             timestamp,
             time_ms,
-            wall_ms: self.group().wall_clock().as_millis() as u64,
+            wall_ms: self.member.group().wall_clock().as_millis() as u64,
             record: Some(record(&state)),
             configuration: request.wants_configuration.then(|| configuration(&state)),
             cluster_version: state.cluster_version(),
@@ -88,27 +103,31 @@ impl Service {
     ) -> Result<u64, Status> {
         // The clock was checked before the promotion, which could not be undone now.
         let is_promoted = || {
-            let origin = record(&self.group().state().read()).origin;
+            let origin = record(&self.member.group().state().read()).origin;
             origin
                 .and_then(|it| it.cut)
                 .is_some_and(|it| above <= it.timestamp)
         };
-        if physical_ms(above) > self.group().time_ms() + SKIP_MS_MAX && !is_promoted() {
+        if physical_ms(above) > self.member.group().time_ms() + SKIP_MS_MAX && !is_promoted() {
             return Err(Status::failed_precondition(
                 "placement's clock is more than a day behind the archive's",
             ));
         }
         leadership.oracle.lock().skip_past(physical_ms(above));
         // This timestamp serves no transaction, so it does not keep the safe point moving.
-        let allocated = self.leader_loop().allocate_timestamps(leadership, 1).await;
+        let allocated = self
+            .member
+            .leader_loop()
+            .allocate_timestamps(leadership, 1)
+            .await;
         Ok(allocated.map_err(|error| unavailable(&error))?.version())
     }
 
     async fn store_configuration(&self, revision: u64, encoded: Bytes) -> Result<(), Status> {
-        let is_changed = *self.group().state().read().primary_configuration() != encoded;
+        let is_changed = *self.member.group().state().read().primary_configuration() != encoded;
         if is_changed {
             let command = Command::SetPrimaryConfiguration { revision, encoded };
-            self.execute(&command).await?;
+            self.member.execute(&command).await?;
         }
         Ok(())
     }
@@ -119,7 +138,7 @@ impl Service {
         if secret.is_empty() {
             return;
         }
-        let mut next = record(&self.group().state().read());
+        let mut next = record(&self.member.group().state().read());
         // A cluster that is switching over may yet become a standby.
         if next.role() != Role::Primary || next.fence_secret != secret {
             return;
@@ -144,11 +163,11 @@ impl Service {
             is_closed,
             encoded: next.encode_to_vec().into(),
         };
-        let is_order = orders(next) != orders(&record(&self.group().state().read()));
+        let is_order = orders(next) != orders(&record(&self.member.group().state().read()));
         let line = session
             .filter(|_| is_order)
             .map(|it| it.begin_change(ChangeKind::Administrative, orders(next)));
-        let executed = self.execute(&Command::SetArchive(row)).await;
+        let executed = self.member.execute(&Command::SetArchive(row)).await;
         if let Some(line) = line {
             line.end(executed.as_ref().err().map(Status::message));
         }

@@ -6,9 +6,11 @@ use tinykv_keys::cluster_version::SCHEDULE_OPTIONS_FROM;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, BackupsResponse};
+use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::{Service, error_header};
+use super::error_header;
+use super::local_member::LocalMember;
 use crate::archive::refuses_clients;
 use crate::state::{Backups, Command, State};
 
@@ -18,23 +20,41 @@ const RETRY_MS: u64 = 60_000;
 /// Maximum length of a URL in bytes, and of an error message in characters.
 const TEXT_MAX: usize = 2048;
 
-impl Service {
+/// The handler for the record of backups.
+pub(super) struct BackupService {
+    member: LocalMember,
+    /// Serializes changes to the record, because each builds on the previous one.
+    record_lock: Mutex<()>,
+}
+
+impl BackupService {
+    pub(super) fn new(member: LocalMember) -> BackupService {
+        BackupService {
+            member,
+            record_lock: Mutex::default(),
+        }
+    }
+
     pub(super) async fn change_backups(
         &self,
         request: BackupsRequest,
     ) -> Result<BackupsResponse, Status> {
-        self.require_leadership().await?;
-        let mut header = self.operator_header(request.header.as_ref())?;
-        let now_ms = self.group().time_ms();
+        self.member.require_leadership().await?;
+        let mut header = self.member.operator_header(request.header.as_ref())?;
+        let now_ms = self.member.group().time_ms();
         if let Some(change) = request.change {
-            let _turn = self.shared.revision_lock.lock().await;
-            let next = apply_change(&self.group().state().read(), change, now_ms);
+            let _turn = self.record_lock.lock().await;
+            let next = apply_change(&self.member.group().state().read(), change, now_ms);
             header = match next {
-                Ok(next) => self.change(header, &Command::SetBackups(next)).await?,
+                Ok(next) => {
+                    self.member
+                        .change(header, &Command::SetBackups(next))
+                        .await?
+                }
                 Err(sentence) => error_header(header, ErrorType::InvalidValue, sentence),
             };
         }
-        let status = status(&self.group().state().read(), now_ms);
+        let status = status(&self.member.group().state().read(), now_ms);
         Ok(BackupsResponse {
             header: Some(header),
             status: Some(status),

@@ -8,19 +8,32 @@ use tinykv_proto::placement::{
 };
 use tonic::{Request, Status};
 
-use super::Service;
-use super::access::session;
+use super::access::{PolicyLock, session};
+use super::local_member::LocalMember;
 use crate::convert::{rows_to_proto, state_from_rows};
 use crate::state::{Reply, Restoration, State};
 
-impl Service {
+/// The handlers for the users and settings in a backup.
+pub(super) struct ConfigurationService {
+    member: LocalMember,
+    policy_lock: PolicyLock,
+}
+
+impl ConfigurationService {
+    pub(super) fn new(member: LocalMember, policy_lock: PolicyLock) -> ConfigurationService {
+        ConfigurationService {
+            member,
+            policy_lock,
+        }
+    }
+
     pub(super) async fn read_configuration(
         &self,
         request: ExportConfigurationRequest,
     ) -> Result<ExportConfigurationResponse, Status> {
-        self.require_leadership().await?;
-        let header = Some(self.operator_header(request.header.as_ref())?);
-        let state = self.group().state().read();
+        self.member.require_leadership().await?;
+        let header = Some(self.member.operator_header(request.header.as_ref())?);
+        let state = self.member.group().state().read();
         let [mut users, mut settings] = state.configuration_rows().map(rows_to_proto);
         users.retain(|_| request.with_users);
         settings.retain(|_| request.with_settings);
@@ -44,10 +57,10 @@ impl Service {
             decode(&saved.users)?.map(|it| it.policy()),
             decode(&saved.settings)?,
         );
-        let _turn = self.shared.revision_lock.lock().await;
-        self.require_leadership().await?;
-        let header = Some(self.operator_header(message.header.as_ref())?);
-        let state = self.group().state();
+        let _turn = self.policy_lock.lock().await;
+        self.member.require_leadership().await?;
+        let header = Some(self.member.operator_header(message.header.as_ref())?);
+        let state = self.member.group().state();
         let plan =
             state
                 .read()
@@ -78,7 +91,7 @@ impl Service {
 
     async fn execute_restoration(&self, plan: &Restoration) -> Result<(), Status> {
         for command in &plan.commands {
-            if let Reply::Refused(refusal) = self.execute(command).await? {
+            if let Reply::Refused(refusal) = self.member.execute(command).await? {
                 return Err(Status::failed_precondition(refusal.to_string()));
             }
         }

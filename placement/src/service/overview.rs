@@ -207,28 +207,31 @@ impl placement::placement_server::Placement for Service {
         &self,
         request: Request<placement::ArchiveRecordRequest>,
     ) -> Result<Response<placement::ArchiveRecordResponse>, Status> {
-        respond(self.change_archive(request)).await
+        respond(self.shared.archives.change_archive(request)).await
     }
 
     async fn backups(
         &self,
         request: Request<placement::BackupsRequest>,
     ) -> Result<Response<placement::BackupsResponse>, Status> {
-        audited(request, |it| self.change_backups(it)).await
+        audited(request, |it| self.shared.backups.change_backups(it)).await
     }
 
     async fn export_configuration(
         &self,
         request: Request<placement::ExportConfigurationRequest>,
     ) -> Result<Response<placement::ExportConfigurationResponse>, Status> {
-        audited(request, |it| self.read_configuration(it)).await
+        audited(request, |it| {
+            self.shared.configuration.read_configuration(it)
+        })
+        .await
     }
 
     async fn restore_configuration(
         &self,
         request: Request<placement::RestoreConfigurationRequest>,
     ) -> Result<Response<placement::RestoreConfigurationResponse>, Status> {
-        respond(self.apply_configuration(request)).await
+        respond(self.shared.configuration.apply_configuration(request)).await
     }
 
     async fn explain(

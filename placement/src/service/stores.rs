@@ -248,7 +248,10 @@ impl Service {
         };
         self.on_store_time(id, &message);
         self.on_cleared(message.cleared).await;
-        self.on_raised_fence(&message.raised_fence).await;
+        self.shared
+            .archives
+            .on_raised_fence(&message.raised_fence)
+            .await;
         let stats = stats_from_proto(&message);
         let state = leadership.on_store_heartbeat(id, stats, &settings, group.now());
         let collected =
