@@ -7,7 +7,6 @@
 //! leader returns UNAVAILABLE.
 
 mod access;
-mod adoption;
 mod archive;
 mod audit;
 mod backups;

@@ -1,5 +1,7 @@
 //! The RPC through which operators and the coordinator share the record of an archive or standby.
 
+mod adoption;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +29,7 @@ const SKIP_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The handlers for the record of an archive or standby.
 pub(super) struct ArchiveService {
-    pub(super) member: LocalMember,
+    member: LocalMember,
     policy_lock: PolicyLock,
 }
 

@@ -8,12 +8,12 @@ use tinykv_proto::archive::{self as pb, Record};
 use tinykv_proto::placement::{AdoptionPlan, Configuration};
 use tonic::Status;
 
-use super::archive::ArchiveService;
-use super::configuration::decode;
-use super::plans;
+use super::ArchiveService;
 use crate::archive::record;
 use crate::collection::physical_ms;
 use crate::leadership::Leadership;
+use crate::service::configuration::decode;
+use crate::service::plans;
 use crate::state::{Adoption, Caller, Command, Reply};
 
 /// Maximum difference between the primary's time and this cluster's, unless a promotion is forced. It is above
