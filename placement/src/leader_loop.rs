@@ -1,4 +1,4 @@
-//! The leader's background work, and its allocation of ids and timestamps.
+//! The leader's background work.
 //!
 //! A leadership starts in three steps. First, the cluster gets an id. Second, the timestamp bound
 //! is raised and applied, so that it exceeds every timestamp served before. Third, the view is
@@ -6,31 +6,28 @@
 //! leading in that term. In between, the loop keeps the bound ahead of the clock, plans operators
 //! and resends orders.
 
+mod allocation;
+mod clock;
+mod founding;
 mod history;
+mod members;
 mod preference;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use tinykv_keys::cluster_version::CLOCK_LAG_FROM;
 use tinykv_process::process::Stop;
-use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
-use tinykv_raft::PeerId;
 use tokio::sync::watch;
 
 use crate::group::{Group, ProposeError};
-use crate::ids;
 use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
-use crate::membership::{Step, next_step};
-use crate::schedule::OperatorIds;
-use crate::state::{Command, FIRST_ID, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLifecycle};
+use crate::state::{Command, MemberRecord, Reply, StoreLifecycle};
 use crate::succession::Succession;
-use crate::timestamps::{Allocation, Oracle, Timestamp};
+use crate::timestamps::Oracle;
 
 /// The loop's interval while work is in progress.
 const TICK: Duration = Duration::from_millis(50);
@@ -48,9 +45,6 @@ const PLAN_PAUSE_FACTOR: u32 = 4;
 /// The longest such pause. A plan may seem to take long because the process was stopped.
 const PLAN_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Timeout for the founding members' responses. After it, the cluster starts at the first version.
-const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The delay before the loop's next iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Activity {
@@ -58,17 +52,6 @@ enum Activity {
     Idle,
     /// The loop runs soon, to retry or complete work in progress.
     InProgress,
-}
-
-/// The next action for the group's membership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NextStep {
-    /// The membership is already as desired.
-    None,
-    /// A member must catch up first, or a change must complete.
-    Wait,
-    /// This step can be executed immediately.
-    Now(Step),
 }
 
 /// The leader loop. Every member has one, even as a follower. See the module documentation.
@@ -160,98 +143,6 @@ impl LeaderLoop {
             }
         });
         waited.await.flatten()
-    }
-
-    /// Allocates `count` consecutive ids, higher than all ids allocated before.
-    pub(crate) async fn take_ids(
-        &self,
-        leadership: &Leadership,
-        count: u32,
-    ) -> Result<Range<u64>, ProposeError> {
-        loop {
-            if let Some(taken) = self.take_reserved(leadership, count) {
-                return taken;
-            }
-            let _one_at_a_time = self.reserve_ids_lock.lock().await;
-            // Another task may have refilled the range while this one waited for the lock.
-            if let Some(taken) = self.take_reserved(leadership, count) {
-                return taken;
-            }
-            if self.group.state().read().next_id() == FIRST_ID {
-                let skip = Command::ReserveIds {
-                    count: ids::initial_id_offset(self.group.random()),
-                };
-                self.group.propose(&skip, Some(leadership.term)).await?;
-            }
-            let count = count.clamp(ids::ID_BATCH_SIZE, IDS_PER_COMMAND_MAX);
-            let command = Command::ReserveIds { count };
-            match self.group.propose(&command, Some(leadership.term)).await? {
-                Reply::Ids { first, count } => {
-                    let run = first..first + u64::from(count);
-                    leadership.ids.lock().refill(run);
-                }
-                other => return Err(unexpected_reply(&other)),
-            }
-        }
-    }
-
-    /// Allocates ids from the reserved range, if it is long enough. As with timestamps, the lease
-    /// is checked after the allocation, because a later leader can allocate only after this lease
-    /// has expired.
-    fn take_reserved(
-        &self,
-        leadership: &Leadership,
-        count: u32,
-    ) -> Option<Result<Range<u64>, ProposeError>> {
-        let taken = leadership.ids.lock().take(count)?;
-        Some(if self.group.holds_lease(leadership.term) {
-            Ok(taken)
-        } else {
-            Err(ProposeError::NotLeader)
-        })
-    }
-
-    /// Allocates `count` timestamps, higher than all that any leader has served before. Returns the
-    /// largest.
-    pub(crate) async fn allocate_timestamps(
-        &self,
-        leadership: &Leadership,
-        count: u32,
-    ) -> Result<Timestamp, ProposeError> {
-        loop {
-            let drawn = leadership
-                .oracle
-                .lock()
-                .allocate(count, self.group.time_ms());
-            match drawn {
-                // The lease is checked after the allocation, because a new leader can start serving
-                // only after this lease has expired.
-                Allocation::Allocated { last, .. } if self.group.holds_lease(leadership.term) => {
-                    return Ok(last);
-                }
-                Allocation::Allocated { .. } | Allocation::NotServing => {
-                    return Err(ProposeError::NotLeader);
-                }
-                Allocation::BoundReached => self.raise_bound(leadership).await?,
-            }
-        }
-    }
-
-    /// Persists a higher timestamp bound if the oracle needs one.
-    async fn raise_bound(&self, leadership: &Leadership) -> Result<(), ProposeError> {
-        let _one_at_a_time = self.raise_bound_lock.lock().await;
-        let wanted = leadership.oracle.lock().wanted_bound(self.group.time_ms());
-        let Some((term, bound_ms)) = wanted else {
-            return Ok(());
-        };
-        let command = Command::RaiseTimestampBound { bound_ms };
-        match self.group.propose(&command, Some(leadership.term)).await? {
-            Reply::TimestampBound { .. } => {
-                leadership.oracle.lock().raise_bound(term, bound_ms);
-                Ok(())
-            }
-            other => Err(unexpected_reply(&other)),
-        }
     }
 
     /// Runs the loop until `stop` is requested.
@@ -357,112 +248,6 @@ impl LeaderLoop {
         Ok(())
     }
 
-    /// Returns the cluster's initial version: the newest one, if all founding members support it.
-    /// They were all up a moment ago.
-    async fn founding_version(&self, term: tinykv_raft::Term) -> Result<u32, ProposeError> {
-        let is_founded = || self.group.state().read().cluster_id().is_some();
-        if is_founded() {
-            return Ok(CLUSTER_VERSION_MIN);
-        }
-        // Only a valid lease guarantees that all earlier entries are applied locally.
-        if !self.group.holds_lease(term) || is_founded() {
-            return Err(ProposeError::Refused("the term has just begun".into()));
-        }
-        let until = self.group.now() + FOUNDERS_TIMEOUT;
-        loop {
-            match self.prepare_founders().await {
-                Some(version) => return Ok(version),
-                None if self.group.now() >= until => {
-                    tracing::warn!(
-                        "a founding member does not answer: the cluster begins at version \
-                         {CLUSTER_VERSION_MIN}; raise cluster_version once all members are up"
-                    );
-                    return Ok(CLUSTER_VERSION_MIN);
-                }
-                None => self.group.sleep(TICK).await,
-            }
-        }
-    }
-
-    /// Returns the version that all founding members have prepared for, or `None` if one does not
-    /// respond.
-    async fn prepare_founders(&self) -> Option<u32> {
-        for wanted in [0, CLUSTER_VERSION_MAX] {
-            for member in self.member_clients.initial_ids() {
-                let answer = self.member_clients.request_prepare(member, wanted).await;
-                let answer = answer.ok()?;
-                if answer.known < CLUSTER_VERSION_MAX || answer.required < wanted {
-                    return Some(CLUSTER_VERSION_MIN);
-                }
-            }
-        }
-        let own = self.group.platform().prepare_for(CLUSTER_VERSION_MAX).await;
-        Some(own.required)
-    }
-
-    /// Starts placement's clock for this leadership. If this process has just started and its wall
-    /// clock may be wrong, adopts the time that the other members have kept.
-    async fn start_clock(&self, bound_ms: u64) {
-        let (bound, wall) = (Duration::from_millis(bound_ms), self.group.wall_clock());
-        let is_doubtful = self.group.clock().needs_time_from_members(bound, wall);
-        if is_doubtful {
-            let members = self.member_clients.all_ids().into_iter();
-            let asked = members.map(|member| self.member_clients.greet(member));
-            let answers = futures::future::join_all(asked).await;
-            let told = answers.into_iter().flatten().map(|answer| answer.time_ms);
-            if let Some(time_ms) = told.max().filter(|time_ms| *time_ms > 0) {
-                let now = self.group.now();
-                let time = Duration::from_millis(time_ms);
-                self.group.clock().on_leader_time(time, now);
-            }
-        }
-        let lag_ms = self.group.state().read().clock_lag_ms();
-        self.group
-            .clock()
-            .restore_lag(Duration::from_millis(lag_ms));
-        self.group.clock().begin(bound, wall, self.group.now());
-    }
-
-    /// Persists the lag of placement's time behind the wall clock, if it has changed.
-    async fn record_clock_lag(&self, leadership: &Leadership) {
-        let (version, persisted) = {
-            let state = self.group.state().read();
-            (
-                state.cluster_version(),
-                Duration::from_millis(state.clock_lag_ms()),
-            )
-        };
-        let (wall, now) = (self.group.wall_clock(), self.group.now());
-        let lag = self.group.clock().new_lag(persisted, wall, now);
-        if let Some(lag) = lag.filter(|_| version >= CLOCK_LAG_FROM) {
-            let record = Command::RecordClockLag {
-                lag_ms: u64::try_from(lag.as_millis()).unwrap_or(u64::MAX),
-                time_ms: self.group.time_ms(),
-            };
-            if let Err(error) = self.group.propose(&record, Some(leadership.term)).await {
-                tracing::debug!("the lag of the clock was not recorded: {error}");
-            }
-        }
-    }
-
-    /// Logs when the wall clock diverges from placement's time, and when they agree again.
-    fn log_clock_skew(&self) {
-        let (wall, now) = (self.group.wall_clock(), self.group.now());
-        let ahead_ms = self.group.clock().ahead_ms(wall, now);
-        let differs = ahead_ms != 0;
-        if self.clock_differs.swap(differs, Ordering::Relaxed) == differs {
-            return;
-        }
-        if differs {
-            tracing::warn!(
-                ahead_ms,
-                "the wall clock of this machine has jumped: placement's time follows it slowly"
-            )
-        } else {
-            tracing::info!("placement's time agrees with the wall clock again")
-        }
-    }
-
     /// Registers the current start of this member as it becomes leader. A removed member skips this
     /// and still leads if it is elected before its peer is removed, because only the leader can
     /// complete the removal.
@@ -542,41 +327,6 @@ impl LeaderLoop {
         }
     }
 
-    /// Moves the group's membership one step toward the desired one.
-    async fn reconcile_members(&self, leadership: &Leadership) -> Activity {
-        let step = match self.next_member_step().await {
-            NextStep::None => return Activity::Idle,
-            NextStep::Wait => return Activity::InProgress,
-            NextStep::Now(step) => step,
-        };
-        match self.group.change_members(step, leadership.term).await {
-            Ok(()) => tracing::info!("the placement group has changed: {step:?}"),
-            Err(why) => tracing::debug!("the placement group does not change yet: {why}"),
-        }
-        Activity::InProgress
-    }
-
-    async fn next_member_step(&self) -> NextStep {
-        let Some(region) = self.group.region() else {
-            return NextStep::None;
-        };
-        let own = self.member.id;
-        let step = |is_caught_up: &dyn Fn(PeerId) -> bool| {
-            next_step(&self.group.state().read(), &region, own, is_caught_up)
-        };
-        // Usually no step is needed regardless of the peers' progress. Query the shard only
-        // otherwise.
-        if region.is_joint() {
-            return NextStep::Wait;
-        }
-        if step(&|_| true).is_none() {
-            return NextStep::None;
-        }
-        let status = self.group.platform().status().await;
-        let step = status.and_then(|status| step(&|id| !status.pending_peers.contains(&id)));
-        step.map_or(NextStep::Wait, NextStep::Now)
-    }
-
     /// Marks fully drained stores as tombstones.
     async fn retire_drained(&self, leadership: &Leadership, now: Duration) {
         // Lock order: the state, then the coordinator.
@@ -591,21 +341,5 @@ impl LeaderLoop {
             }
             leadership.sync_view(&self.group.state().read());
         }
-    }
-
-    /// Allocates the ids for one operator.
-    pub(crate) async fn operator_ids(
-        &self,
-        leadership: &Leadership,
-    ) -> Result<OperatorIds, ProposeError> {
-        let ids = self.take_ids(leadership, OperatorIds::COUNT).await?;
-        Ok(OperatorIds::from_range(&ids))
-    }
-}
-
-fn unexpected_reply(reply: &Reply) -> ProposeError {
-    match reply {
-        Reply::Refused(refusal) => ProposeError::Refused(refusal.to_string()),
-        other => ProposeError::Refused(format!("unexpected reply {other:?}")),
     }
 }
