@@ -10,10 +10,12 @@
 //! subdirectories for the engine and for snapshots. `claim` ties the engine to the identity.
 
 mod claim;
+mod file_system;
 mod files;
 mod record;
 mod registrations;
 mod starts;
+mod sync_marker;
 
 use std::fmt;
 use std::io;
@@ -24,21 +26,23 @@ use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
 use tinykv_mutants::{Mutant, planted};
 
+pub use file_system::create_durably;
 pub use files::{
     FileError, MetadataFiles, STATE_COPY_FILE, lost_part, read_checked, write_checked,
 };
 pub use record::IdentityRecord;
 pub use registrations::Registrations;
 pub use starts::{STARTS_MAX, Start, StartHistory};
+pub use sync_marker::leave_marker;
 
 use crate::failure::Failure;
 use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
 use claim::{Claim, Mismatch};
-use files::{TEMP_SUFFIX, read_whole};
+use file_system::{check_hard_links, unsupported_file_system, unusable_directory};
 use record::Content;
+use sync_marker::{FAILED_SYNC_MARKER, read_marker};
 
 const IDENTITY: &str = "IDENTITY";
-const FAILED_SYNC_MARKER: &str = "FSYNC-FAILED";
 const ENGINE: &str = "engine";
 const SNAPSHOTS: &str = "snapshots";
 
@@ -299,88 +303,6 @@ impl Drop for DataDir {
         // A blocking thread may outlast its task, and must not write once the directory is unlocked.
         self.files().close();
     }
-}
-
-/// Writes a marker so that the next start knows an fsync failed (D4). This is best effort: the
-/// process exits anyway, and the disk has just proved unreliable.
-pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Result<()> {
-    let marker = data_dir.join(FAILED_SYNC_MARKER);
-    match env.create(&marker) {
-        Ok(file) => {
-            file.write_at(sentence.as_bytes(), 0)?;
-            file.sync_data()?;
-        }
-        // The marker's existence matters more than its text, and a hard link needs neither a
-        // descriptor nor space.
-        Err(_) if !env.exists(&marker)? => env.hard_link(&data_dir.join(IDENTITY), &marker)?,
-        Err(_) => {}
-    }
-    env.sync_dir(data_dir)
-}
-
-/// Checks that the file system supports hard links, which snapshots and checkpoints need. The
-/// temporary link to the lock file uses a name that is tolerated as a leftover after a crash.
-fn check_hard_links(env: &dyn Env, path: &Path) -> Result<(), Failure> {
-    let link = path.join(format!("{IDENTITY}{TEMP_SUFFIX}"));
-    match env.hard_link(&path.join("LOCK"), &link) {
-        Err(error) if is_unsupported(&error) => {
-            return Err(unsupported_file_system(path, "hard links", &error));
-        }
-        // Other errors are reported with their cause when the identity is written.
-        Err(error) => tracing::debug!("cannot test for hard link support: {error}"),
-        Ok(()) => {
-            if let Err(error) = env.remove_file(&link) {
-                tracing::debug!("cannot remove a hard link: {error}");
-            }
-        }
-    }
-    Ok(())
-}
-
-fn unsupported_file_system(path: &Path, what: &str, error: &io::Error) -> Failure {
-    Failure::configuration(format!(
-        "the data directory {} must be on a file system with {what}, such as ext4, xfs or btrfs \
-         ({error})",
-        path.display()
-    ))
-}
-
-/// Converts an I/O error into a one-sentence failure that says why the directory is unusable.
-fn unusable_directory(path: &Path, error: &io::Error) -> Failure {
-    let name = path.display();
-    Failure::storage(match error.kind() {
-        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
-            format!("the data directory {name} is, or lies below, a file ({error})")
-        }
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            format!("the data directory {name} cannot be written by this process ({error})")
-        }
-        _ => format!("data directory {error}"),
-    })
-}
-
-/// Creates a directory and its missing ancestors, and syncs the parent of each (D2).
-pub fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
-    let mut missing = Vec::new();
-    for ancestor in path.ancestors() {
-        if ancestor.as_os_str().is_empty() || env.exists(ancestor)? {
-            break;
-        }
-        missing.push(ancestor);
-    }
-    env.create_dir_all(path)?;
-    for created in missing.into_iter().rev() {
-        match created.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => env.sync_dir(parent)?,
-            _ => env.sync_dir(Path::new("."))?,
-        }
-    }
-    Ok(())
-}
-
-fn read_marker(env: &dyn Env, path: &Path) -> io::Result<Option<String>> {
-    let bytes = read_whole(env, &path.join(FAILED_SYNC_MARKER))?;
-    Ok(bytes.map(|it| String::from_utf8_lossy(&it).into_owned()))
 }
 
 fn read_identity(
