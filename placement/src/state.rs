@@ -29,6 +29,7 @@ mod members;
 mod placement_rules;
 mod records;
 mod replacement;
+mod replay;
 mod reply;
 mod routes;
 mod rows;

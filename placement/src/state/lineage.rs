@@ -109,7 +109,7 @@ impl State {
 
     /// Makes the current command a new revision, so that stores can prove that it has happened.
     pub(super) fn begin_revision(&self, changes: &mut Vec<RowChange>) {
-        if self.cluster_version >= LINEAGE_FROM {
+        if self.records_lineage() {
             changes.push(RowChange::put_lineage(&self.lineage));
         }
     }

@@ -6,7 +6,6 @@
 //! serves again, and replaces the new one in turn if that has its address. A drain by an administrator
 //! prevents that.
 
-use tinykv_keys::cluster_version::STORE_REPLACEMENT_FROM;
 use tinykv_replica::StoreId;
 
 use super::State;
@@ -17,7 +16,7 @@ impl State {
     /// Returns the stores that the registration of `store` would replace.
     pub fn replaced_by(&self, store: &StoreRecord) -> Vec<StoreId> {
         let replaces = match self.stores.get(&store.id) {
-            None => self.cluster_version >= STORE_REPLACEMENT_FROM,
+            None => self.replaces_stores(),
             Some(known) => self.is_returning(store) && known.address == store.address,
         };
         self.others_at_address(store)

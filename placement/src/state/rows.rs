@@ -33,7 +33,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thiserror::Error;
 use tinykv_access::Policy;
-use tinykv_keys::cluster_version::STATE_COPIES_FROM;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
@@ -264,7 +263,7 @@ impl State {
         for change in changes {
             is_revised |= self.track_row(change);
         }
-        (is_revised && self.cluster_version >= STATE_COPIES_FROM).then(|| {
+        (is_revised && self.counts_revisions()).then(|| {
             self.revision += 1;
             let row = put(REVISION, None, |out| out.u64(self.revision));
             self.track_row(&row);

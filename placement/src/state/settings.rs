@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tinykv_keys::cluster_version::{BANDWIDTH_FROM, FEEDS_FROM, FENCES_FROM};
 use tinykv_replica::{Decoder, Encoder};
 
 use super::levels::{self, Level, Levels};
@@ -344,35 +343,6 @@ impl Settings {
                 "isolation_level must be none or one of the location_labels ({}), not `{level}`",
                 self.location_labels
             ));
-        }
-        Ok(())
-    }
-
-    /// Checks that settings of later cluster versions have their defaults. A member of an older
-    /// release refuses to change them, and cannot read a state in which they are changed.
-    pub(super) fn check_version(&self, in_force: u32) -> Result<(), String> {
-        let feeds = |it: &Settings| (it.watch_keep_ms, it.watch_region_mib_max);
-        let defaults = Settings::default();
-        for (topic, needed, is_changed) in [
-            ("change feeds", FEEDS_FROM, feeds(self) != feeds(&defaults)),
-            (
-                "bandwidth",
-                BANDWIDTH_FROM,
-                self.move_kib_per_s != defaults.move_kib_per_s,
-            ),
-            (
-                "backups",
-                FENCES_FROM,
-                self.backup_cpu_percent != defaults.backup_cpu_percent,
-            ),
-        ] {
-            if is_changed && in_force < needed {
-                return Err(format!(
-                    "the settings of {topic} need cluster version {needed}, and {in_force} is in \
-                     force: once all processes have the new release, run `tinykv-ctl config set \
-                     cluster_version {needed}`"
-                ));
-            }
         }
         Ok(())
     }

@@ -3,9 +3,6 @@
 //! A store must match its registration (D9): its incarnation never changes, and its start number
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
-use tinykv_keys::cluster_version::{
-    ADDRESS_REUSE_FROM, LASTING_DRAINS_FROM, STORE_REPLACEMENT_FROM,
-};
 use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_replica::StoreId;
 
@@ -94,19 +91,9 @@ impl State {
                     found: store.start_number,
                 });
             }
-            // The other store keeps its outdated address until it returns too. Calls for it are refused there.
-            if self.cluster_version >= ADDRESS_REUSE_FROM {
-                return Ok(());
-            }
         }
-        let holder = self.others_at_address(store).next();
-        match holder.filter(|_| self.cluster_version < STORE_REPLACEMENT_FROM) {
-            Some(holder) => Err(Refusal::AddressTaken {
-                address: store.address.clone(),
-                holder: holder.id,
-            }),
-            None => Ok(()),
-        }
+        // Another store at this address keeps it until it returns too. Calls for it are refused there.
+        self.check_address_version(store)
     }
 
     pub(super) fn set_store_life(
@@ -150,7 +137,7 @@ impl State {
             store.life = life;
             changes.push(RowChange::put_store(store));
             self.end_replacement(id, changes);
-        } else if self.cluster_version >= LASTING_DRAINS_FROM {
+        } else if self.has_lasting_drains() {
             self.end_replacement(id, changes);
         }
         Ok(Reply::Done)

@@ -8,6 +8,7 @@ mod labels;
 mod lineage;
 mod placement_rules;
 mod replacement;
+mod replay;
 mod restoring;
 mod routes;
 mod rules;

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::PLACEMENT_RULES_FROM;
 use tinykv_replica::StoreId;
 
 use super::{PlacementRule, PlacementRules};
@@ -40,17 +39,6 @@ impl State {
                 )
             })
         })
-    }
-
-    /// Checks that every member can decode the commands of rules.
-    pub(crate) fn check_rules_version(&self) -> Result<(), Refusal> {
-        match self.cluster_version {
-            PLACEMENT_RULES_FROM.. => Ok(()),
-            in_force => refuse(format!(
-                "placement rules need cluster version {PLACEMENT_RULES_FROM}, and {in_force} is in force: once \
-                 all processes have the new release, run `tinykv-ctl config set cluster_version {PLACEMENT_RULES_FROM}`"
-            )),
-        }
     }
 
     pub(in crate::state) fn set_rule(
@@ -123,7 +111,7 @@ impl State {
     }
 
     fn check_rule(&self, rule: &PlacementRule) -> Result<(), Refusal> {
-        self.check_rules_version()?;
+        self.check_rules_version().or_else(refuse)?;
         let declared = &self.placement_rules.declared;
         if declared.len() >= RULES_MAX && !declared.contains_key(&rule.prefix) {
             return refuse(format!(

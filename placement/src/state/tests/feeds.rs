@@ -1,6 +1,4 @@
-//! The settings of change feeds and bandwidth, which older releases must never meet.
-
-use tinykv_keys::cluster_version::FEEDS_FROM;
+//! The settings of change feeds and bandwidth, also in the logs of versions without them.
 
 use super::*;
 
@@ -25,7 +23,7 @@ fn at_version(version: u32) -> State {
 
 #[test]
 fn an_older_cluster_neither_changes_nor_stores_feed_settings() {
-    let mut state = at_version(FEEDS_FROM - 1);
+    let mut state = at_version(5);
     for name in ["watch_keep_ms", "watch_region_mib_max"] {
         let refusal = refused(&mut state, set(name, "500")).to_string();
         assert!(
@@ -44,7 +42,7 @@ fn an_older_cluster_neither_changes_nor_stores_feed_settings() {
 
 #[test]
 fn an_upgraded_cluster_validates_and_restores_feed_settings() {
-    let mut state = at_version(FEEDS_FROM);
+    let mut state = at_version(6);
     refused(&mut state, set("watch_keep_ms", "99"));
     refused(&mut state, set("watch_region_mib_max", "0"));
     for (name, value) in [

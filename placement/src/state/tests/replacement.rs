@@ -1,7 +1,5 @@
 //! A new store at the address of another.
 
-use tinykv_keys::cluster_version::STORE_REPLACEMENT_FROM;
-
 use super::StoreLifecycle::{Leaving, Serving, Tombstone};
 use super::*;
 
@@ -20,7 +18,7 @@ fn start(state: &mut State, id: StoreId, start_number: u64, address: &str) {
 
 fn replaced() -> State {
     let mut state = bootstrapped();
-    state.cluster_version = STORE_REPLACEMENT_FROM;
+    state.cluster_version = 7;
     start(&mut state, NEW, 1, &store(OLD.0).address);
     state
 }
