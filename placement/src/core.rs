@@ -130,7 +130,8 @@ impl Core {
                 biased;
                 ended = registration.run(&stop) => ended,
                 ended = member.succession.watch(member.group(), &stop) => ended,
-                never = clients.keep_greeting() => match never {},
+                never = clients.keep_greeting() => never,
+                never = member.log_raise_obstacles() => never,
             }
         })
     }

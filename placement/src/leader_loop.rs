@@ -5,6 +5,9 @@
 //! built from the routes. Only then is the leadership published. It ends when this member stops
 //! leading in that term. In between, the loop keeps the bound ahead of the clock, plans operators
 //! and resends orders.
+//!
+//! In a cluster that is too old for this program, a leadership that serves no client comes first. It
+//! ends once it has raised the cluster version (`raising`).
 
 mod allocation;
 mod clock;
@@ -12,6 +15,7 @@ mod founding;
 mod history;
 mod members;
 mod preference;
+mod raising;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +61,7 @@ enum Activity {
 /// The leader loop. Every member has one, even as a follower. See the module documentation.
 pub(crate) struct LeaderLoop {
     group: Group,
-    /// Clients of the other members, used to agree on the initial cluster version.
+    /// Clients of the other members, which report their time, labels and versions.
     member_clients: Arc<MemberClients>,
     /// This member's record, registered at the start of each leadership.
     member: MemberRecord,
@@ -164,7 +168,10 @@ impl LeaderLoop {
             let current = self.current.load_full();
             pace = match current {
                 Some(leadership) if known_leader.leads && known_leader.term == leadership.term => {
-                    self.run_tick(&leadership, &mut next_plan_at).await
+                    match leadership.raise() {
+                        Some(raise) => self.run_raise(&leadership, raise).await,
+                        None => self.run_tick(&leadership, &mut next_plan_at).await,
+                    }
                 }
                 Some(leadership) => {
                     self.end_leadership(&leadership);
@@ -211,28 +218,28 @@ impl LeaderLoop {
     }
 
     async fn begin_leadership(&self, term: tinykv_raft::Term) -> Result<(), ProposeError> {
-        let found = Command::InitCluster {
-            cluster_id: self.group.random(),
-            version: self.founding_version(term).await?,
-        };
-        // Applied in this term, so everything of earlier terms is applied, too.
-        let Reply::Cluster { id } = self.group.propose(&found, Some(term)).await? else {
-            return Err(ProposeError::Refused("the cluster has no id".into()));
-        };
+        let id = self.maybe_found_cluster(term).await?;
         self.succession.prepare_to_lead(&self.group).await;
         if self.succession.is_obsolete() {
             return Err(ProposeError::Refused("a store knows a newer state".into()));
         }
         let found_ms = self.group.state().read().timestamp_bound_ms();
         self.start_clock(found_ms).await;
+        if self.group.state().read().awaits_raise() {
+            let leadership =
+                Leadership::for_raise(term, &self.group.state().read(), self.group.now());
+            tracing::info!(%term, cluster = id, "this member leads the raise of the cluster version");
+            self.publish(leadership);
+            return Ok(());
+        }
         let now_ms = self.group.time_ms();
         let bound_ms = Oracle::first_bound(found_ms, now_ms);
-        let raise = self
-            .group
-            .state()
-            .read()
-            .first_command(self.group.random(), bound_ms);
-        let Reply::TimestampBound { .. } = self.group.propose(&raise, Some(term)).await? else {
+        // This command must precede the leadership's other changes.
+        let begin = Command::BeginLeadership {
+            number: self.group.random(),
+            bound_ms,
+        };
+        let Reply::TimestampBound { .. } = self.group.propose(&begin, Some(term)).await? else {
             return Err(ProposeError::Refused("no timestamp bound".into()));
         };
         self.register(term).await?;
@@ -243,9 +250,13 @@ impl LeaderLoop {
             Leadership::new(term, &state, oracle, self.group.now())
         };
         tracing::info!(%term, cluster = id, "this member leads the placement group");
+        self.publish(leadership);
+        Ok(())
+    }
+
+    fn publish(&self, leadership: Leadership) {
         self.current.store(Some(Arc::new(leadership)));
         self.notify_leader_change();
-        Ok(())
     }
 
     /// Registers the current start of this member as it becomes leader. A removed member skips this
@@ -255,12 +266,10 @@ impl LeaderLoop {
         if self.is_leaving() {
             return Ok(());
         }
-        let starts = self.group.platform().starts();
-        let register = self
-            .group
-            .state()
-            .read()
-            .start_member(self.member.clone(), starts);
+        let register = Command::StartMember {
+            member: self.member.clone(),
+            starts: self.group.platform().starts(),
+        };
         match self.group.propose(&register, Some(term)).await? {
             Reply::Refused(refusal) if !self.is_leaving() => {
                 tracing::error!("{refusal}");

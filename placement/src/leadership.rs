@@ -14,6 +14,7 @@ use tinykv_raft::{GroupId, Term};
 use tinykv_replica::{Region, StoreId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 use crate::collection::Collection;
 use crate::coordinator::{
@@ -22,6 +23,8 @@ use crate::coordinator::{
 };
 use crate::deadlocks::LockWaits;
 use crate::ids::IdRange;
+use crate::machine::SharedState;
+use crate::raise::Raise;
 use crate::readiness::VersionReadiness;
 use crate::schedule::{Decision, EndedOperator, ManualRefusal, ManualRequest, OperatorIds, Order};
 use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
@@ -45,6 +48,8 @@ pub struct Leadership {
     pub(crate) ended: CancellationToken,
     /// The processes' support for newer cluster versions.
     readiness: Mutex<VersionReadiness>,
+    /// Set if this leadership only raises the cluster version. Locked after the replicated state.
+    raise: Option<Mutex<Raise>>,
     /// The state of stores, regions and operators.
     coordinator: RwLock<Coordinator>,
     /// The order stream of each store.
@@ -79,6 +84,7 @@ impl Leadership {
             ids: Mutex::new(IdRange::default()),
             ended: CancellationToken::new(),
             readiness: Mutex::default(),
+            raise: None,
             coordinator: RwLock::new(Coordinator::new(state, now)),
             streams: Mutex::new(BTreeMap::new()),
             changes: watch::Sender::new(0),
@@ -88,6 +94,33 @@ impl Leadership {
             has_allocated_timestamps: AtomicBool::new(false),
             collection: Mutex::default(),
         }
+    }
+
+    /// Creates a leadership that only raises the cluster version. It serves no timestamps.
+    pub(crate) fn for_raise(term: Term, state: &State, now: Duration) -> Leadership {
+        Leadership {
+            raise: Some(Mutex::new(Raise::new(now))),
+            ..Leadership::new(term, state, Oracle::default(), now)
+        }
+    }
+
+    /// Returns the automatic raise, if this leadership exists only for that.
+    pub(crate) fn raise(&self) -> Option<&Mutex<Raise>> {
+        self.raise.as_ref()
+    }
+
+    /// Fails with UNAVAILABLE and the advice for the operator, if this leadership only raises the cluster
+    /// version. The caller must not have locked `state`.
+    pub(crate) fn check_raised(&self, state: &SharedState) -> Result<(), Status> {
+        let Some(raise) = &self.raise else {
+            return Ok(());
+        };
+        let state = state.read();
+        Err(Status::unavailable(if state.awaits_raise() {
+            raise.lock().describe(&state)
+        } else {
+            "the cluster version has just been raised".to_owned()
+        }))
     }
 
     /// Records that timestamps were allocated.

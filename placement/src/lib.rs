@@ -12,6 +12,7 @@
 //! * [`timestamps`] and [`ids`]: allocation.
 //! * [`deadlocks`]: deadlock detection for transactions.
 //! * [`readiness`]: the processes' support for newer cluster versions.
+//! * `raise`: the automatic raise of a cluster that is too old for this program.
 //! * [`convert`]: conversions to and from wire messages.
 //! * [`problems`]: detection of cluster problems.
 //! * [`feeds`]: the summary of change feeds.
@@ -73,6 +74,7 @@ mod leadership;
 mod monitor;
 mod pages;
 mod platform;
+mod raise;
 mod service;
 mod succession;
 

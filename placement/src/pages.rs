@@ -68,8 +68,12 @@ pub(crate) fn router(
         .merge(regions::router(leader))
 }
 
-/// Returns whether the member has a leader and has caught up.
+/// Returns whether the member has a leader and has caught up, at a version at which it serves.
 pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
+    // This also stops a rolling restart at its first member.
+    if let Some(reason) = leader_loop.why_unraised() {
+        return Health::unhealthy(reason);
+    }
     let known_leader = leader_loop.group().known_leader();
     let region = leader_loop.group().region().unwrap_or_default();
     let own = region.peer(leader_loop.member().id);

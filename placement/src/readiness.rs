@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tinykv_process::version::CLUSTER_VERSION_MIN;
+use tinykv_process::version::CLUSTER_VERSION_FIRST;
 use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 
@@ -26,8 +26,8 @@ impl SupportedVersions {
     /// Converts the values of a message, in which 0 means the first version.
     pub fn from_proto(known: u32, required: u32) -> SupportedVersions {
         SupportedVersions {
-            known: known.max(CLUSTER_VERSION_MIN),
-            required: required.max(CLUSTER_VERSION_MIN),
+            known: known.max(CLUSTER_VERSION_FIRST),
+            required: required.max(CLUSTER_VERSION_FIRST),
         }
     }
 }
@@ -149,9 +149,9 @@ fn processes(state: &State) -> impl Iterator<Item = Process> {
 }
 
 /// Displays a process with its address.
-struct DisplayProcess<'s> {
-    process: Process,
-    state: &'s State,
+pub(crate) struct DisplayProcess<'s> {
+    pub(crate) process: Process,
+    pub(crate) state: &'s State,
 }
 
 impl fmt::Display for DisplayProcess<'_> {

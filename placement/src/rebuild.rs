@@ -30,7 +30,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_access::Policy;
-use tinykv_keys::cluster_version::STATE_COPIES_FROM;
 use tinykv_proto::pdpb::{StateCopy, StateMark};
 use tinykv_proto::rebuild::Report;
 use tinykv_replica::{PeerRole, StoreId};
@@ -80,7 +79,7 @@ pub enum PlanError {
     #[error("no store answers: start the stores, which need no placement for that")]
     NoStore,
     #[error(
-        "no process has a copy of placement's state, which needs cluster version {STATE_COPIES_FROM}: \
+        "no process has a copy of placement's state, which clusters keep from cluster version 7: \
              save the data with `export --data-dir`"
     )]
     NoCopy,

@@ -190,6 +190,10 @@ impl Service {
         self.member().require_leadership().await
     }
 
+    async fn require_any_leadership(&self) -> Result<Arc<Leadership>, Status> {
+        self.member().require_any_leadership().await
+    }
+
     async fn find_leader(&self) -> Option<Leader> {
         self.member().find_leader().await
     }

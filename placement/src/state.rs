@@ -47,7 +47,7 @@ use bytes::Bytes;
 use tinykv_access::Policy;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::identity::StartHistory;
-use tinykv_process::version::CLUSTER_VERSION_MIN;
+use tinykv_process::version::CLUSTER_VERSION_FIRST;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
@@ -135,7 +135,7 @@ impl Default for State {
             timestamp_bound_ms: 0,
             clock_lag_ms: 0,
             bootstrapped: false,
-            cluster_version: CLUSTER_VERSION_MIN,
+            cluster_version: CLUSTER_VERSION_FIRST,
             settings: Settings::default(),
             stores: BTreeMap::new(),
             forgotten: BTreeSet::new(),

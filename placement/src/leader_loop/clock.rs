@@ -3,8 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tinykv_keys::cluster_version::CLOCK_LAG_FROM;
-
 use super::LeaderLoop;
 use crate::leadership::Leadership;
 use crate::state::Command;
@@ -35,16 +33,10 @@ impl LeaderLoop {
 
     /// Persists the lag of placement's time behind the wall clock, if it has changed.
     pub(super) async fn record_clock_lag(&self, leadership: &Leadership) {
-        let (version, persisted) = {
-            let state = self.group.state().read();
-            (
-                state.cluster_version(),
-                Duration::from_millis(state.clock_lag_ms()),
-            )
-        };
+        let persisted = Duration::from_millis(self.group.state().read().clock_lag_ms());
         let (wall, now) = (self.group.wall_clock(), self.group.now());
         let lag = self.group.clock().new_lag(persisted, wall, now);
-        if let Some(lag) = lag.filter(|_| version >= CLOCK_LAG_FROM) {
+        if let Some(lag) = lag {
             let record = Command::RecordClockLag {
                 lag_ms: u64::try_from(lag.as_millis()).unwrap_or(u64::MAX),
                 time_ms: self.group.time_ms(),

@@ -1,59 +1,37 @@
-//! Founds the cluster.
+//! Founds the cluster, at the newest version.
+//!
+//! A majority of the founders suffices. The others mark their data directories when they have applied
+//! the first entry, and one that runs an older release is refused when it registers.
 
-use std::time::Duration;
+use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_raft::Term;
 
-use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
-
-use super::{LeaderLoop, TICK};
+use super::LeaderLoop;
 use crate::group::ProposeError;
-
-/// Timeout for the founding members' responses. After it, the cluster starts at the first version.
-const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::state::Reply;
 
 impl LeaderLoop {
-    /// Returns the cluster's initial version: the newest one, if all founding members support it.
-    /// They were all up a moment ago.
-    pub(super) async fn founding_version(
-        &self,
-        term: tinykv_raft::Term,
-    ) -> Result<u32, ProposeError> {
+    /// Founds the cluster unless it exists, and returns its id. Afterwards all entries of earlier terms
+    /// are applied.
+    pub(super) async fn maybe_found_cluster(&self, term: Term) -> Result<u64, ProposeError> {
         let is_founded = || self.group.state().read().cluster_id().is_some();
-        if is_founded() {
-            return Ok(CLUSTER_VERSION_MIN);
-        }
-        // Only a valid lease guarantees that all earlier entries are applied locally.
-        if !self.group.holds_lease(term) || is_founded() {
-            return Err(ProposeError::Refused("the term has just begun".into()));
-        }
-        let until = self.group.now() + FOUNDERS_TIMEOUT;
-        loop {
-            match self.prepare_founders().await {
-                Some(version) => return Ok(version),
-                None if self.group.now() >= until => {
-                    tracing::warn!(
-                        "a founding member does not answer: the cluster begins at version \
-                         {CLUSTER_VERSION_MIN}; raise cluster_version once all members are up"
-                    );
-                    return Ok(CLUSTER_VERSION_MIN);
-                }
-                None => self.group.sleep(TICK).await,
+        if !is_founded() {
+            // Only a valid lease guarantees that all earlier entries are applied locally. Without it,
+            // this may be an old cluster whose log is still being replayed.
+            if !self.group.holds_lease(term) || is_founded() {
+                return Err(ProposeError::Refused("the term has just begun".into()));
+            }
+            let own = self.group.platform().prepare_for(CLUSTER_VERSION_MAX).await;
+            if own.required < CLUSTER_VERSION_MAX {
+                return Err(ProposeError::Refused(
+                    "the data directory is not marked".into(),
+                ));
             }
         }
-    }
-
-    /// Returns the version that all founding members have prepared for, or `None` if one does not
-    /// respond.
-    async fn prepare_founders(&self) -> Option<u32> {
-        for wanted in [0, CLUSTER_VERSION_MAX] {
-            for member in self.member_clients.initial_ids() {
-                let answer = self.member_clients.request_prepare(member, wanted).await;
-                let answer = answer.ok()?;
-                if answer.known < CLUSTER_VERSION_MAX || answer.required < wanted {
-                    return Some(CLUSTER_VERSION_MIN);
-                }
-            }
+        let command = self.group.state().read().init_command(self.group.random());
+        match self.group.propose(&command, Some(term)).await? {
+            Reply::Cluster { id } => Ok(id),
+            _ => Err(ProposeError::Refused("the cluster has no id".into())),
         }
-        let own = self.group.platform().prepare_for(CLUSTER_VERSION_MAX).await;
-        Some(own.required)
     }
 }

@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use tinykv_keys::cluster_version::HISTORY_FROM;
-
 use super::LeaderLoop;
 use crate::collection::READERS_HOLD_MS_MAX;
 use crate::leadership::Leadership;
@@ -19,9 +17,8 @@ impl LeaderLoop {
         settings: &Settings,
         now: Duration,
     ) {
-        let version = self.group.state().read().cluster_version();
         let read_from_ms = leadership.coordinator().view().read_from_ms(now);
-        let Some(read_from_ms) = read_from_ms.filter(|_| version >= HISTORY_FROM) else {
+        let Some(read_from_ms) = read_from_ms else {
             return;
         };
         let (has_transactions, time_ms) =

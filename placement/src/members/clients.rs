@@ -1,7 +1,6 @@
 //! RPC clients for calls to the other members outside of Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,7 +112,7 @@ impl MemberClients {
 
     /// Greets all members periodically, so that one with an empty directory learns that its group
     /// exists. A follower leaves this to its leader.
-    pub(crate) async fn keep_greeting(&self) -> Infallible {
+    pub(crate) async fn keep_greeting(&self) -> ! {
         loop {
             self.group.sleep(GREETING_INTERVAL).await;
             let known = self.group.known_leader();

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
-use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use tinykv_raft::PeerId;
 use tinykv_replica::BirthParams;
 
 use super::clients::MemberClients;
 use super::known::KnownMembers;
 use crate::group::Group;
-use crate::state::{MemberRecord, Refusal, Reply};
+use crate::state::{Command, MemberRecord, Refusal, Reply};
 use crate::succession::Succession;
 
 /// Delay between two rounds of requests.
@@ -295,12 +295,14 @@ impl Registration {
             if is_leaving() {
                 return Attempt::Accepted;
             }
-            let starts = self.group.platform().starts();
-            let command = self
-                .group
-                .state()
-                .read()
-                .start_member(self.record.clone(), starts);
+            // An older member could not decode the command.
+            if self.group.state().read().cluster_version() < CLUSTER_VERSION_MIN {
+                return Attempt::Undecided("the cluster is not founded or raised yet".to_owned());
+            }
+            let command = Command::StartMember {
+                member: self.record.clone(),
+                starts: self.group.platform().starts(),
+            };
             return match self.group.propose(&command, None).await {
                 Ok(Reply::Refused(_)) if is_leaving() => Attempt::Accepted,
                 Ok(Reply::Refused(refusal)) => Attempt::Refused(refusal.to_string()),

@@ -227,7 +227,15 @@ fn unsafe_rebuilds_have_no_plan() {
 
 #[test]
 fn a_survivor_on_an_older_copy_is_not_the_source() {
-    let begin = |state: &mut State, number| apply(state, state.first_command(number, 0));
+    let begin = |state: &mut State, number| {
+        apply(
+            state,
+            Command::BeginLeadership {
+                number,
+                bound_ms: 0,
+            },
+        )
+    };
     let (mut lost, mut restored) = (cluster(8), cluster(8));
     begin(&mut lost, 1);
     (2..5).for_each(|number| begin(&mut restored, number));

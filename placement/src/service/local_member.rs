@@ -54,8 +54,15 @@ impl LocalMember {
     }
 
     /// Returns this member's leadership, waiting for an election to finish. Fails with UNAVAILABLE
-    /// if this member is not the leader.
+    /// if this member is not the leader, or the cluster waits for the automatic raise.
     pub(super) async fn require_leadership(&self) -> Result<Arc<Leadership>, Status> {
+        let leadership = self.require_any_leadership().await?;
+        leadership.check_raised(self.group().state())?;
+        Ok(leadership)
+    }
+
+    /// Like [`LocalMember::require_leadership`], for the calls that are served during the raise too.
+    pub(super) async fn require_any_leadership(&self) -> Result<Arc<Leadership>, Status> {
         match self.find_leader().await {
             Some(Leader::Local(leadership)) => Ok(leadership),
             Some(Leader::Remote(_)) | None => Err(Status::unavailable(

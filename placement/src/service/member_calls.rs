@@ -12,7 +12,7 @@ use super::{Leader, Service, to_millis, unavailable};
 use crate::convert::rules::labels_to_proto;
 use crate::membership::{RegistrationError, check_registration};
 use crate::readiness::SupportedVersions;
-use crate::state::{MemberRecord, Reply};
+use crate::state::{Command, MemberRecord, Reply};
 
 /// Longest time between two leases of a working leader, which renews its lease every 100 ms.
 const LEASE_GAP_MAX: Duration = Duration::from_millis(150);
@@ -91,6 +91,7 @@ impl placement::members_server::Members for Service {
         let starts = StartHistory::from_proto(&request.starts);
         match self.find_leader().await {
             Some(Leader::Local(leadership)) => {
+                leadership.check_raised(self.group().state())?;
                 let answer = self.register_here(record, starts, knowledge).await?;
                 // A member that has registered can be added to the Raft group.
                 leadership.wake_loop();
@@ -131,7 +132,10 @@ impl Service {
             )));
         }
         let group = self.group();
-        let command = group.state().read().start_member(record.clone(), starts);
+        let command = Command::StartMember {
+            member: record.clone(),
+            starts,
+        };
         let reply = group.propose(&command, None).await;
         match reply.map_err(|error| unavailable(&error))? {
             Reply::Refused(refusal) => {

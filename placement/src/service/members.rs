@@ -78,7 +78,8 @@ impl Service {
         &self,
         message: placement::ChangeMembersRequest,
     ) -> Result<placement::ChangeMembersResponse, Status> {
-        let leadership = self.require_leadership().await?;
+        // The automatic raise waits for a dead member until it is removed.
+        let leadership = self.require_any_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let command = match message.change {
             None => None,

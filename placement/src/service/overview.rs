@@ -31,7 +31,8 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::OverviewRequest>,
     ) -> Result<Response<placement::OverviewResponse>, Status> {
         let request = request.into_inner();
-        let leadership = self.require_leadership().await?;
+        // Stores that wait for the automatic raise learn of it from this call.
+        let leadership = self.require_any_leadership().await?;
         let header = self.operator_header(request.header.as_ref())?;
         let group = self.group();
         let leader_member_id = group.known_leader().leader.map_or(0, |leader| leader.0);

@@ -97,11 +97,12 @@ impl Service {
         &self,
         message: pdpb::PutStoreRequest,
     ) -> Result<pdpb::PutStoreResponse, Status> {
-        let leadership = self.require_leadership().await?;
+        let leadership = self.require_any_leadership().await?;
         let header = self.store_header(message.header.as_ref())?;
         let store = store_from_request(message.store.as_ref(), message.header.as_ref())
             .map_err(Status::invalid_argument)?;
         let knowledge = SupportedVersions::from_proto(message.cluster_version_max, 0);
+        self.report_to_raise(&leadership, store.id, knowledge)?;
         let header = match self.why_outdated(store.id, knowledge) {
             Some(why) => {
                 self.record_store_refusal(REGISTER, store.id, why.clone());
@@ -110,7 +111,7 @@ impl Service {
             None => {
                 let starts = StartHistory::from_proto(&message.starts);
                 let taken = self.check_address_holders(&leadership, &store).await?;
-                let command = self.group().state().read().start_store(store, starts);
+                let command = Command::StartStore { store, starts };
                 match taken {
                     None => self.change(header, &command).await?,
                     Some(refusal) => {
@@ -212,7 +213,7 @@ impl Service {
         &self,
         message: pdpb::StoreHeartbeatRequest,
     ) -> Result<pdpb::StoreHeartbeatResponse, Status> {
-        let leadership = self.require_leadership().await?;
+        let leadership = self.require_any_leadership().await?;
         let header = self.store_header(message.header.as_ref())?;
         let id = message.stats.as_ref().map(|stats| stats.store_id);
         let id = id.ok_or_else(|| Status::invalid_argument("the heartbeat has no stats"))?;
@@ -222,6 +223,7 @@ impl Service {
             message.cluster_version_max,
             message.cluster_version_required,
         );
+        self.report_to_raise(&leadership, id, knowledge)?;
         let checked = match self.why_outdated(id, knowledge) {
             Some(why) => Err((pdpb::ErrorType::Unknown, why)),
             None => {
@@ -297,10 +299,6 @@ impl Service {
     /// Records the time that a store has kept. A member that has just started may not know the time
     /// itself.
     fn on_store_time(&self, store: StoreId, message: &pdpb::StoreHeartbeatRequest) {
-        // Stores of the first version know the time but do not report it.
-        if message.cluster_version_max == 0 {
-            return;
-        }
         let told = (message.time_ms > 0).then(|| Duration::from_millis(message.time_ms));
         let group = self.group();
         let (wall, now) = (group.wall_clock(), group.now());
@@ -315,7 +313,8 @@ impl Service {
         &self,
         message: pdpb::GetStoreRequest,
     ) -> Result<pdpb::GetStoreResponse, Status> {
-        let leadership = self.require_leadership().await?;
+        // Older stores need each other's addresses while the raise waits for them.
+        let leadership = self.require_any_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let id = StoreId(message.store_id);
         let store = self.group().state().read().stores().get(&id).cloned();
@@ -348,7 +347,7 @@ impl Service {
         &self,
         message: pdpb::GetAllStoresRequest,
     ) -> Result<pdpb::GetAllStoresResponse, Status> {
-        self.require_leadership().await?;
+        self.require_any_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let state = self.group().state().read();
         let stores = state

@@ -10,8 +10,8 @@ use tonic::Status;
 
 use super::{Service, error_header};
 use crate::leadership::Leadership;
+use crate::raise::Program;
 use crate::readiness::{Process, SupportedVersions};
-use crate::state::Command;
 
 /// The cluster version's name among the settings.
 pub(super) const VERSION_SETTING: &str = "cluster_version";
@@ -75,15 +75,7 @@ impl Service {
                 "cluster_version stays {in_force} for now: {why}; try again"
             ));
         }
-        let command = {
-            let state = state();
-            let members = state.members().values().filter(|it| !it.is_invited());
-            Command::RaiseClusterVersion {
-                version,
-                members: members.map(|it| it.id).collect(),
-                stores: state.present_stores().collect(),
-            }
-        };
+        let command = state().raise_command(version);
         let header = self.change(header, &command).await?;
         if header.error.is_none() {
             tracing::info!("the cluster version is {version} now");
@@ -151,12 +143,31 @@ impl Service {
     pub(super) async fn newest_common_version(&self, leadership: &Leadership) -> u32 {
         let state = || self.group().state().read();
         let in_force = state().cluster_version();
-        if in_force >= CLUSTER_VERSION_MAX {
+        if in_force >= CLUSTER_VERSION_MAX || leadership.raise().is_some() {
             return in_force;
         }
         self.query_member_versions(leadership, 0).await;
         let state = state();
         leadership.readiness().possible_version(&state)
+    }
+
+    /// Passes a store's call to the automatic raise, if that is in progress.
+    ///
+    /// # Errors
+    /// UNAVAILABLE during the raise. Stores of all releases keep running after that.
+    pub(super) fn report_to_raise(
+        &self,
+        leadership: &Leadership,
+        store: StoreId,
+        knowledge: SupportedVersions,
+    ) -> Result<(), Status> {
+        if let Some(raise) = leadership.raise() {
+            let state = self.group().state().read();
+            raise
+                .lock()
+                .on_store(&state, store, Program::of(knowledge), self.group().now());
+        }
+        leadership.check_raised(self.group().state())
     }
 
     /// Returns an error message if a store's program does not support the active cluster version.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_access::Policy;
 use tinykv_process::identity::{Start, StartHistory};
-use tinykv_process::version::CLUSTER_VERSION_MIN;
+use tinykv_process::version::CLUSTER_VERSION_FIRST;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
@@ -32,20 +32,20 @@ pub enum Command {
     InitCluster {
         /// A random nonzero id.
         cluster_id: u64,
-        /// The initial cluster version, which all founding members support.
+        /// The initial cluster version.
         version: u32,
     },
-    /// Raises the cluster version. All processes must support the new version and have marked their
-    /// data directories to reject programs that do not.
+    /// Raises the cluster version. The proposer has ensured that no process without the new version
+    /// can take part any more.
     RaiseClusterVersion {
         /// The new version. A version below the active one has no effect.
         version: u32,
         /// The members that have prepared for the version.
         members: Vec<PeerId>,
-        /// The stores that have prepared for the version.
+        /// The stores that have prepared for the version, or that the automatic raise has considered.
         stores: Vec<StoreId>,
     },
-    /// Registers a member's identity at its start.
+    /// Registers a member's identity at its start. Only old logs hold it.
     RegisterMember(MemberRecord),
     /// Invites a member by name and address, under a newly allocated id.
     InviteMember(MemberRecord),
@@ -65,14 +65,14 @@ pub enum Command {
         /// effect.
         bound_ms: u64,
     },
-    /// Records a new leadership, and raises the timestamp bound. From cluster version 8.
+    /// Records a new leadership, and raises the timestamp bound.
     BeginLeadership {
         /// A random number that identifies the leadership.
         number: u64,
         /// The new bound, in milliseconds since the Unix epoch.
         bound_ms: u64,
     },
-    /// Records how far placement's time is behind the leader's wall clock. Needs cluster version 6.
+    /// Records how far placement's time is behind the leader's wall clock.
     RecordClockLag {
         /// The difference in milliseconds.
         lag_ms: u64,
@@ -86,9 +86,9 @@ pub enum Command {
         /// The first regions, which cover the whole key space in key order.
         regions: Vec<Region>,
     },
-    /// Registers a new or restarted store.
+    /// Registers a new or restarted store. Only old logs hold it.
     PutStore(StoreRecord),
-    /// Registers a store and detects copies of its data directory. Used from cluster version 2.
+    /// Registers a store and detects copies of its data directory.
     StartStore {
         /// The store's record.
         store: StoreRecord,
@@ -96,7 +96,7 @@ pub enum Command {
         starts: StartHistory,
     },
     /// Registers a member like [`Command::RegisterMember`], and detects copies of its data
-    /// directory. Used from cluster version 2.
+    /// directory.
     StartMember {
         /// The member's record.
         member: MemberRecord,
@@ -141,19 +141,19 @@ pub enum Command {
         /// The reported regions, at least one.
         regions: Vec<Region>,
     },
-    /// Keeps splits from dividing the keys with this prefix. Needs cluster version 3.
+    /// Keeps splits from dividing the keys with this prefix.
     KeepPrefix {
         /// A prefix of raw keys.
         prefix: Bytes,
     },
-    /// Allows splits to divide the keys with this prefix again. Needs cluster version 3.
+    /// Allows splits to divide the keys with this prefix again.
     ReleasePrefix {
         /// A prefix of raw keys.
         prefix: Bytes,
     },
-    /// Adds a placement rule, or replaces the one with its prefix. Needs cluster version 7.
+    /// Adds a placement rule, or replaces the one with its prefix.
     SetRule(PlacementRule),
-    /// Removes a placement rule. Needs cluster version 7.
+    /// Removes a placement rule.
     RemoveRule {
         /// The rule's prefix.
         prefix: Bytes,
@@ -172,7 +172,7 @@ pub enum Command {
         /// The timestamp below which all transactions are resolved.
         upto: u64,
     },
-    /// Holds the history of transactional keys under a name. Needs cluster version 4.
+    /// Holds the history of transactional keys under a name.
     HoldHistory {
         /// The name of the holder.
         name: String,
@@ -183,13 +183,13 @@ pub enum Command {
         /// The current time.
         now_ms: u64,
     },
-    /// Replaces users, roles and grants with their next revision. Needs cluster version 4.
+    /// Replaces users, roles and grants with their next revision.
     SetPolicy(Arc<Policy>),
-    /// Replaces the backup schedule and results. Needs cluster version 4.
+    /// Replaces the backup schedule and results.
     SetBackups(Backups),
-    /// Replaces the record of the archive, if this is its next revision. Needs cluster version 8.
+    /// Replaces the record of the archive, if this is its next revision.
     SetArchive(ArchiveRow),
-    /// Stores the users and settings of a standby's primary. Needs cluster version 9.
+    /// Stores the users and settings of a standby's primary.
     SetPrimaryConfiguration {
         /// The revision that the record of the archive must have.
         revision: u64,
@@ -218,7 +218,7 @@ impl Command {
                 version,
             } => {
                 out.u64(*cluster_id);
-                if *version != CLUSTER_VERSION_MIN {
+                if *version != CLUSTER_VERSION_FIRST {
                     out.u32(*version);
                 }
             }
@@ -315,7 +315,7 @@ impl Command {
         let command = match from.u8()? {
             1 => Command::InitCluster {
                 cluster_id: from.u64()?,
-                version: CLUSTER_VERSION_MIN,
+                version: CLUSTER_VERSION_FIRST,
             },
             2 => Command::RegisterMember(MemberRecord::decode(&mut from)?),
             3 => Command::ReserveIds { count: from.u32()? },
@@ -418,7 +418,7 @@ impl Command {
     fn tag(&self) -> u8 {
         match self {
             Command::InitCluster {
-                version: CLUSTER_VERSION_MIN,
+                version: CLUSTER_VERSION_FIRST,
                 ..
             } => 1,
             Command::RegisterMember(_) => 2,

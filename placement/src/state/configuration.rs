@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tinykv_access::Policy;
-use tinykv_keys::cluster_version::STATE_COPIES_FROM;
 
 use super::{Command, Reply, RowChange, Settings, State};
 
@@ -24,17 +23,6 @@ pub(crate) struct Restoration {
 }
 
 impl State {
-    /// Checks that the cluster version allows users and settings in backups.
-    pub(crate) fn check_configuration_version(&self) -> Result<(), String> {
-        match self.cluster_version {
-            STATE_COPIES_FROM.. => Ok(()),
-            _ => Err(format!(
-                "users and settings in backups need cluster version {STATE_COPIES_FROM}: run \
-                 `tinykv-ctl config set cluster_version {STATE_COPIES_FROM}`"
-            )),
-        }
-    }
-
     /// Returns the rows of users, and those of settings.
     pub(crate) fn configuration_rows(&self) -> [Vec<RowChange>; 2] {
         // Every field is named, so that a new one cannot be left out of backups by accident.
@@ -90,7 +78,6 @@ impl State {
         settings: Option<&State>,
         caller: Option<&str>,
     ) -> Result<Restoration, String> {
-        self.check_configuration_version()?;
         let mut plan = Restoration::default();
         if let Some(saved) = settings {
             plan.add_settings(self, saved);

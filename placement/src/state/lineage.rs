@@ -1,18 +1,17 @@
 //! Recognises a state that is older than one which a store has seen (M16).
 //!
 //! Directories of placement that are restored from a copy continue from an earlier revision, and soon
-//! reach the lost revisions again with other contents. From cluster version 8, each leadership therefore
+//! reach the lost revisions again with other contents. Each leadership therefore
 //! begins by recording a random number with its first revision. A store's copy carries the number of the
 //! leadership that made it, so the two histories stay distinguishable however far either has come.
 
 use std::collections::VecDeque;
 
-use tinykv_keys::cluster_version::LINEAGE_FROM;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::pdpb::StateMark;
 use tinykv_replica::{Decoder, Encoder, FormatError};
 
-use super::{Command, Reply, RowChange, State, generation};
+use super::{Reply, RowChange, State, generation};
 
 /// The number of leaderships kept. A store that has missed more of them proves nothing.
 const LEADERSHIPS_MAX: usize = 64;
@@ -54,18 +53,6 @@ impl Lineage {
 }
 
 impl State {
-    /// Returns the command with which a leadership begins. It must precede all its other changes.
-    pub fn first_command(&self, random: u64, bound_ms: u64) -> Command {
-        if self.cluster_version >= LINEAGE_FROM {
-            Command::BeginLeadership {
-                number: random,
-                bound_ms,
-            }
-        } else {
-            Command::RaiseTimestampBound { bound_ms }
-        }
-    }
-
     /// Returns the number of the leadership that made the current revision.
     pub fn leadership(&self) -> u64 {
         self.lineage.leadership_at(self.revision).unwrap_or(0)

@@ -36,7 +36,7 @@ pub use starts::{STARTS_MAX, Start, StartHistory};
 pub use sync_marker::leave_marker;
 
 use crate::failure::Failure;
-use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
+use crate::version::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX, Versions};
 use claim::{Claim, Mismatch};
 use file_system::{check_hard_links, unsupported_file_system, unusable_directory};
 use record::Content;
@@ -102,7 +102,7 @@ struct IdentityFile {
 }
 
 fn first_version() -> u32 {
-    CLUSTER_VERSION_MIN
+    CLUSTER_VERSION_FIRST
 }
 
 /// A data directory, locked for this process.

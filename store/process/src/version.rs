@@ -1,12 +1,10 @@
 //! The cluster version, which determines the kinds of log entries, state, files and messages that
 //! may be used.
 //!
-//! Processes of two releases run side by side during an upgrade, and an operator may roll back to
-//! the old release. Data that only the new release can read is therefore not written until every
-//! process can read it and none can roll back. The active version is stored in placement's
-//! replicated state. A cluster created by processes of one release starts at the newest version
-//! they support. An existing cluster keeps its version until an operator raises it
-//! (`tinykv-ctl config set cluster_version N`).
+//! This program serves at two versions. At [`CLUSTER_VERSION_MIN`] it runs beside the last release, and
+//! writes and sends only what that can read, so an operator may roll back. [`CLUSTER_VERSION_MAX`] adds
+//! this release's formats. The active version is stored in placement's replicated state, and never
+//! decreases. A new cluster starts at the newest. Data of every version still opens.
 //!
 //! | version | first release | adds |
 //! | --- | --- | --- |
@@ -21,29 +19,43 @@
 //! | 9 | 0.1.5 | an archive's fence and witnesses; the primary's users and settings on a standby; the share of backups; expected values with any expiry |
 //! | 10 | 0.2.0 | schedules of backups that read each region at its own time, or leave out users or settings; restores that delay expiries; the names of removed users; the default label `host` in rules |
 //!
-//! # Raising the version
+//! # The operator's raise
 //!
-//! Each member and each store reports the versions that it supports. Once all support the new one,
-//! each durably marks its data directory to reject programs that do not (`format` in the file
+//! `tinykv-ctl config set cluster_version N` needs every member and store. Once all support the new
+//! version, each durably marks its data directory to reject programs that do not (`format` in the file
 //! `IDENTITY`), and reports that it has done so. Only then is the version raised in the log. From
 //! that point, no process that could misread later data can start.
 //!
+//! # The automatic raise
+//!
+//! Below [`CLUSTER_VERSION_MIN`] no store opens its engine, and placement's leader only raises the
+//! version to the newest. It does so once all members run this program and no store runs an older one.
+//! It skips silent stores, whose directories thus stay unmarked. If one returns with its old program,
+//! placement and the other stores refuse it.
+//!
 //! # Adding a version
 //!
-//! 1. Raise [`CLUSTER_VERSION_MAX`] by one, and add a row to the table above and a constant to
-//!    `tinykv_keys::cluster_version`.
-//! 2. Make decoders read the new kind regardless of the active version.
-//! 3. Make encoders use it only at that version or above. A store checks `Operation::version_min`
-//!    when it proposes, never at apply. Placement checks `State::cluster_version`, also at apply.
-//! 4. The active version never decreases, so nothing has to be converted back to the old form.
+//! 1. Set [`CLUSTER_VERSION_MIN`] to the last release's version, and delete the gates up to it. Checks
+//!    at apply move to the state machine's module `replay`.
+//! 2. Raise [`CLUSTER_VERSION_MAX`] by one, and add a row to the table above and a constant to
+//!    `tinykv_keys::cluster_version`. Give the version a new wire version in `tinykv_node::transport`.
+//! 3. Make decoders read the new kind regardless of the active version.
+//! 4. Make encoders use it only at that version or above. A store calls `ClusterState::require` before
+//!    it proposes, never at apply. Placement checks `State::cluster_version`, also at apply.
 //!
-//! Protobuf fields that older processes can safely skip need no new version.
+//! Protobuf fields that the last release can safely skip need no new version.
 
 /// The newest cluster version that this program supports.
 pub const CLUSTER_VERSION_MAX: u32 = 10;
 
-/// The version of a cluster that has not recorded one.
-pub const CLUSTER_VERSION_MIN: u32 = 1;
+/// The oldest cluster version at which this program serves.
+pub const CLUSTER_VERSION_MIN: u32 = 9;
+
+/// The version of a cluster or data directory that has not recorded one.
+pub const CLUSTER_VERSION_FIRST: u32 = 1;
+
+/// The release whose newest version is [`CLUSTER_VERSION_MIN`].
+const LAST_RELEASE: &str = "0.1.5";
 
 /// The cluster versions recorded in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,8 +69,17 @@ pub struct Versions {
 impl Default for Versions {
     fn default() -> Versions {
         Versions {
-            in_force: CLUSTER_VERSION_MIN,
-            required: CLUSTER_VERSION_MIN,
+            in_force: CLUSTER_VERSION_FIRST,
+            required: CLUSTER_VERSION_FIRST,
         }
     }
+}
+
+/// Returns the sentence for the operator of a cluster at a `version` below [`CLUSTER_VERSION_MIN`].
+pub fn upgrade_advice(version: u32) -> String {
+    format!(
+        "the cluster is at version {version}, and this release serves from version \
+         {CLUSTER_VERSION_MIN}: either stop all processes and start them with this release, or roll to \
+         release {LAST_RELEASE}, run `tinykv-ctl config set cluster_version {CLUSTER_VERSION_MIN}`, and roll on"
+    )
 }

@@ -89,15 +89,10 @@ fn a_restore_does_not_restrict_its_caller_before_authentication() {
 fn settings_that_do_not_fit_are_refused_before_any_change() {
     let mut saved = State::default();
     saved.settings.isolation_level = Level::parse("rack");
-    for (state, words) in [
-        (cluster(Policy::default()), "store label"),
-        (bootstrapped(), "cluster version 7"),
-    ] {
-        let error = state
-            .plan_restoration(None, Some(&saved), None)
-            .expect_err(words);
-        assert!(error.contains(words), "{error}");
-    }
+    let error = cluster(Policy::default())
+        .plan_restoration(None, Some(&saved), None)
+        .expect_err("no store has a rack");
+    assert!(error.contains("store label"), "{error}");
 }
 
 #[test]

@@ -25,7 +25,10 @@ fn mark(state: &State) -> StateMark {
 fn advance(state: &mut State, steps: &[bool], history: u64) -> Vec<StateMark> {
     let marks = steps.iter().map(|is_leadership| {
         let command = match is_leadership {
-            true => state.first_command(history + state.revision(), 0),
+            true => Command::BeginLeadership {
+                number: history + state.revision(),
+                bound_ms: 0,
+            },
             false => Command::ReserveIds { count: 1 },
         };
         apply(state, command);

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::starts::StartHistory;
 use super::{Identity, MetadataFiles, Registrations, write};
-use crate::version::{CLUSTER_VERSION_MIN, Versions};
+use crate::version::{CLUSTER_VERSION_FIRST, Versions};
 
 /// The mutable fields of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl IdentityRecord {
     /// # Errors
     /// The file cannot be written; nothing is changed.
     pub fn require_version(&self, version: u32) -> io::Result<()> {
-        self.raise_versions(CLUSTER_VERSION_MIN, version)
+        self.raise_versions(CLUSTER_VERSION_FIRST, version)
     }
 
     /// Records `version` as the active cluster version. Blocks on disk I/O.
