@@ -1461,6 +1461,7 @@ impl Shaped for crate::generated::tinykv::peer::Hello {
         Field::single(7, "to_incarnation", Kind::Varint),
         Field::single(8, "from_address", Kind::String),
         Field::repeated(9, "from_starts", Kind::Message(crate::generated::metapb::ProcessStart::SHAPE)),
+        Field::single(10, "version_max", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::peer::ReadMessage {

@@ -2,7 +2,7 @@
 /// Identifies both ends of a stream. A mismatch ends the stream.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Hello {
-    /// The format version of the rest of the stream.
+    /// The version of the protocol that the receiver must support.
     #[prost(uint32, tag = "1")]
     pub version: u32,
     /// The sender's cluster.
@@ -27,9 +27,12 @@ pub struct Hello {
     #[prost(string, tag = "8")]
     pub from_address: ::prost::alloc::string::String,
     /// The process starts on the sender's data directory since the last one that placement admitted.
-    /// The current start comes last. Old releases send none.
+    /// The current start comes last.
     #[prost(message, repeated, tag = "9")]
     pub from_starts: ::prost::alloc::vec::Vec<super::super::metapb::ProcessStart>,
+    /// The newest `version` that the sender's program supports. Release 0.1.5 sends 0.
+    #[prost(uint32, tag = "10")]
+    pub version_max: u32,
 }
 /// A payload with its checksum.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -53,7 +56,7 @@ pub struct Heartbeat {
     /// Requests an immediate heartbeat in reply, with `is_call` unset.
     #[prost(bool, tag = "3")]
     pub is_call: bool,
-    /// In a call, the support that the sender asks for. Set from cluster version 6.
+    /// In a call, the support that the sender asks for.
     #[prost(message, optional, tag = "4")]
     pub request: ::core::option::Option<SupportRequest>,
     /// In a reply, the support that the sender grants.

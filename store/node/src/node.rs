@@ -47,7 +47,7 @@ use crate::threads::waiters::Waiters;
 use crate::threads::wal_queue::WalQueue;
 use crate::threads::wal_thread::WalThread;
 use crate::transport::snapshot::{Received, SnapshotFiles, SnapshotReceiver, SnapshotSender};
-use crate::transport::{IncomingConnections, PeerService, Resolver, Transport};
+use crate::transport::{IncomingConnections, PeerService, Resolver, Transport, TransportParts};
 
 /// Maximum time to wait for the transport's tasks to exit.
 const TASK_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -271,15 +271,18 @@ impl<S: StateMachine> SharedState<S> {
             Arc::clone(&directory),
         ));
         let metrics = NodeMetrics::default();
-        let transport = Transport::new(
-            (identity, parts.dir.record().starts()),
-            (Arc::clone(&parts.resolver), Arc::clone(&parts.hooks)),
-            (Arc::<Shards<S>>::clone(&shards), parts.options.shards),
-            parts.options.message_queue_bytes_max,
-            Tasks::new(parts.runtime.clone(), parts.fatal.clone()),
-            metrics.clone(),
-            Arc::clone(&env),
-        );
+        let transport = Transport::new(TransportParts {
+            identity,
+            record: parts.dir.record(),
+            resolver: Arc::clone(&parts.resolver),
+            hooks: Arc::clone(&parts.hooks),
+            sink: Arc::<Shards<S>>::clone(&shards),
+            shards: parts.options.shards,
+            queue_bytes_max: parts.options.message_queue_bytes_max,
+            tasks: Tasks::new(parts.runtime.clone(), parts.fatal.clone()),
+            metrics: metrics.clone(),
+            env: Arc::clone(&env),
+        });
         transport.set_registrations(parts.dir.record().registrations());
         Ok(SharedState {
             fatal_errors: FatalErrors::new(

@@ -8,7 +8,8 @@
 //!
 //! A lane is normally a *direct* TCP or TLS connection to the other process's port (`frames`). The
 //! sending thread writes to the socket (`outgoing`), and the receiving shard reads it (`incoming`), so
-//! a message passes no other thread. Older releases get a gRPC stream instead.
+//! a message passes no other thread. Through an HTTP proxy, which passes no direct
+//! connection, a lane is a gRPC stream instead.
 //!
 //! Each lane has a queue that is bounded in bytes. Messages beyond the limit are dropped, since Raft
 //! retransmits them. When a connection breaks, its task (`connection`) notifies every shard
@@ -36,6 +37,7 @@ mod roster;
 mod service;
 pub(crate) mod snapshot;
 mod socket;
+mod version;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -49,7 +51,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use tinykv_env::Env;
 use tinykv_process::descriptors;
-use tinykv_process::identity::{Identity, Registrations, StartHistory};
+use tinykv_process::identity::{Identity, IdentityRecord, Registrations, StartHistory};
 use tinykv_process::spawn::Tasks;
 use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
 use tinykv_replica::{
@@ -75,14 +77,11 @@ pub use reads::{read_message_from_proto, read_message_to_proto};
 pub use refusal::Rejection;
 pub use roster::{AdmittedStore, HelloOutcome, StoreRegistry, destination_of};
 pub use service::{PeerService, check, check_stream_message};
+pub use version::WIRE_VERSION;
 pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 
 pub(crate) use codec::accounted_bytes as message_size;
 pub(crate) use incoming::{IncomingConnection, IncomingConnections};
-
-/// The version of the wire format of frames and snapshots. A hello with another version is
-/// rejected.
-pub const WIRE_VERSION: u32 = 1;
 
 /// Maximum size of an encoded gRPC message between peers. A frame holds at least one message, an
 /// append at least one entry, and an entry up to the largest value plus overhead.
@@ -164,7 +163,8 @@ pub(crate) trait Sink: Send + Sync + 'static {
     /// Handles a store's question or answer, and returns the messages to send.
     fn on_read_message(
         &self,
-        _received: (StoreId, ReadMessage),
+        _from: StoreId,
+        _message: ReadMessage,
         _boot: u64,
         _env: &dyn Env,
     ) -> Vec<(StoreId, ReadMessage)> {
@@ -183,10 +183,29 @@ pub(crate) struct Transport {
     shared: Arc<Shared>,
 }
 
+/// The inputs for constructing a transport.
+pub(crate) struct TransportParts {
+    pub(crate) identity: Identity,
+    /// The data directory's starts and cluster version.
+    pub(crate) record: Arc<IdentityRecord>,
+    pub(crate) resolver: Arc<dyn Resolver>,
+    pub(crate) hooks: Arc<dyn Hooks>,
+    pub(crate) sink: Arc<dyn Sink>,
+    /// The number of shards behind `sink`.
+    pub(crate) shards: usize,
+    /// The limit of each lane's queue.
+    pub(crate) queue_bytes_max: usize,
+    pub(crate) tasks: Tasks,
+    pub(crate) metrics: NodeMetrics,
+    pub(crate) env: Arc<dyn Env>,
+}
+
 struct Shared {
     identity: Identity,
     /// The data directory's start history, sent in each hello.
     starts: StartHistory,
+    /// Provides the cluster version in force, which decides the programs that may be peers.
+    record: Arc<IdentityRecord>,
     resolver: Arc<dyn Resolver>,
     sink: Arc<dyn Sink>,
     hooks: Arc<dyn Hooks>,
@@ -236,21 +255,26 @@ fn lane_count(shards: usize, peers: usize) -> usize {
 }
 
 impl Transport {
-    pub(crate) fn new(
-        (identity, starts): (Identity, StartHistory),
-        (resolver, hooks): (Arc<dyn Resolver>, Arc<dyn Hooks>),
-        (sink, shards): (Arc<dyn Sink>, usize),
-        queue_bytes_max: usize,
-        tasks: Tasks,
-        metrics: NodeMetrics,
-        env: Arc<dyn Env>,
-    ) -> Transport {
+    pub(crate) fn new(parts: TransportParts) -> Transport {
+        let TransportParts {
+            identity,
+            record,
+            resolver,
+            hooks,
+            sink,
+            shards,
+            queue_bytes_max,
+            tasks,
+            metrics,
+            env,
+        } = parts;
         // A boot id must increase with each start, and the start number does.
         let boot = identity.start_number;
         Transport {
             shared: Arc::new(Shared {
                 identity,
-                starts,
+                starts: record.starts(),
+                record,
                 resolver,
                 sink,
                 hooks,

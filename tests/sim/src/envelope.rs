@@ -184,6 +184,7 @@ fn hello(message: &PeerMessage, address: &str, identities: &Identities) -> Hello
         .expect("the sender has started");
     Hello {
         version: WIRE_VERSION,
+        version_max: WIRE_VERSION,
         cluster_id: from.cluster_id,
         from: from.member_id,
         from_incarnation: from.incarnation,

@@ -1,8 +1,8 @@
 //! The task of one lane to one store. It connects, and keeps the connection until it breaks. Then it
 //! notifies the shards and reconnects.
 //!
-//! It offers a direct connection first (`outgoing`). If the other side declines, as older releases
-//! do, it sends the same hello and frames through gRPC.
+//! It offers a direct connection first (`outgoing`). If the other side declines, as an HTTP proxy
+//! does, it sends the same hello and frames through gRPC.
 
 use std::error::Error;
 use std::io;
@@ -22,7 +22,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::outgoing::{self, OfferOutcome};
 use super::queue::{PeerQueue, SendBatch};
 use super::{
-    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reachability, Shared, Transport, WIRE_VERSION, codec,
+    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reachability, Shared, Transport, WIRE_VERSION,
+    codec, version,
 };
 
 /// Duration of a connection after which the next failure is logged.
@@ -290,7 +291,8 @@ pub(super) fn client(channel: Channel) -> PeerClient<Channel> {
 
 fn hello(shared: &Shared, to: StoreId, destination: &Destination) -> Hello {
     Hello {
-        version: WIRE_VERSION,
+        version: version::required_at(shared.record.versions().in_force),
+        version_max: WIRE_VERSION,
         cluster_id: shared.identity.cluster_id,
         from: shared.identity.member_id,
         from_incarnation: shared.identity.incarnation,

@@ -30,10 +30,9 @@ pub(super) const ACCEPTED: u8 = 0xf7;
 pub(super) const ALIVE: u8 = 0xf8;
 /// The receiver closes the connection, for the reason that follows.
 pub(super) const REFUSED: u8 = 0xf9;
-/// The receiver has read a ping on the control lane, which older releases do not open.
+/// The receiver has read a ping on the control lane.
 pub(super) const PONG: u8 = 0xfa;
-/// The receiver refuses the sender's data directory permanently, for the reason that follows. Older
-/// releases take this for a decline, and are refused through gRPC.
+/// The receiver refuses the sender's data directory permanently, for the reason that follows.
 pub(super) const EXPELLED: u8 = 0xfb;
 
 /// The content of a frame whose checksum is correct.

@@ -153,7 +153,8 @@ impl IncomingConnections {
 impl IncomingConnection {
     pub(super) fn new(
         socket: Socket,
-        (lane, guest): (u8, AdmittedStore),
+        lane: u8,
+        guest: AdmittedStore,
         slot: Box<dyn Send>,
         now: Duration,
     ) -> IncomingConnection {

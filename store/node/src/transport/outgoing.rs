@@ -74,7 +74,7 @@ pub(super) async fn offer_direct(mut stream: Stream, lane: u8, hello: &Hello) ->
                 .take(REASON_BYTES_MAX as u64)
                 .read_to_end(&mut reason)
                 .await;
-            let reason = String::from_utf8_lossy(&reason).into_owned();
+            let reason = String::from_utf8_lossy_owned(reason);
             match kind {
                 REFUSED => OfferOutcome::Refused(reason),
                 _ => OfferOutcome::Expelled(reason),

@@ -32,9 +32,9 @@ impl Transport {
             sink,
             ..
         } = &*self.shared;
-        let received = (guest.store, read_message_from_proto(message));
         self.send_read_messages(sink.on_read_message(
-            received,
+            guest.store,
+            read_message_from_proto(message),
             identity.start_number,
             env.as_ref(),
         ));
@@ -91,7 +91,10 @@ pub fn read_message_to_proto(message: ReadMessage) -> peer::ReadMessage {
         number: id.number,
         sent_at_ns: u64::try_from(id.sent_at.as_nanos()).unwrap_or(u64::MAX),
         asked: ids(asked),
-        commits: commits.into_iter().map(commit_to_proto).collect(),
+        commits: commits
+            .into_iter()
+            .map(|(group, entry)| commit_to_proto(group, entry))
+            .collect(),
         refused: ids(refused),
     }
 }

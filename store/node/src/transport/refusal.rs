@@ -14,7 +14,7 @@ use super::{GRPC_BYTES_MAX, WIRE_VERSION};
 /// The reason a stream, frame or message was rejected.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Rejection {
-    /// A hello with a different protocol version.
+    /// A hello with a protocol version that this program does not support.
     #[error(
         "store {from} speaks version {version} of the peer protocol, this store version \
          {WIRE_VERSION}; both have to run the same release"
@@ -24,6 +24,17 @@ pub enum Rejection {
         from: StoreId,
         /// The sender's protocol version.
         version: u32,
+    },
+    /// A hello from a program that does not support the cluster version in force.
+    #[error(
+        "store {from} runs a release that is too old for this cluster, which is at version \
+         {in_force}: start it with a newer release"
+    )]
+    OldRelease {
+        /// The sending store.
+        from: StoreId,
+        /// The cluster version in force.
+        in_force: u32,
     },
     /// A hello from another cluster.
     #[error("store {from} belongs to cluster {cluster}, this one to cluster {here}")]
@@ -150,7 +161,7 @@ impl Rejection {
     /// Returns the reason as a metric label.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Rejection::Version { .. } => "version",
+            Rejection::Version { .. } | Rejection::OldRelease { .. } => "version",
             Rejection::OtherCluster { .. } => "other_cluster",
             Rejection::OtherStore { .. } => "other_store",
             Rejection::Impostor { .. } => "impostor",
@@ -178,6 +189,7 @@ impl Rejection {
             | Rejection::Misaddressed { .. }
             | Rejection::SnapshotWithoutData { .. } => Code::InvalidArgument,
             Rejection::Version { .. }
+            | Rejection::OldRelease { .. }
             | Rejection::OtherCluster { .. }
             | Rejection::OtherStore { .. }
             | Rejection::Impostor { .. }

@@ -11,6 +11,7 @@ use tinykv_proto::peer::Hello;
 use tinykv_replica::StoreId;
 
 use super::refusal::Rejection;
+use super::version::WIRE_VERSION_MIN;
 use super::{Destination, WIRE_VERSION};
 
 /// The stores that have connected to this process, each with its newest known start.
@@ -86,7 +87,7 @@ impl StoreRegistry {
         registered: Option<&Destination>,
     ) -> Result<HelloOutcome, Rejection> {
         let from = StoreId(hello.from);
-        if hello.version != WIRE_VERSION {
+        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&hello.version) {
             let version = hello.version;
             return Err(Rejection::Version { from, version });
         }

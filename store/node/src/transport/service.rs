@@ -23,7 +23,7 @@ use super::refusal::Rejection;
 use super::roster::{AdmittedStore, HelloOutcome, destination_of};
 use super::snapshot::SnapshotReceiver;
 use super::socket::Socket;
-use super::{GRPC_BYTES_MAX, Transport, codec};
+use super::{GRPC_BYTES_MAX, Transport, codec, version};
 
 /// Maximum size of the hello of a direct connection, in bytes.
 const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -113,7 +113,8 @@ impl PeerService {
                     lane,
                     IncomingConnection::new(
                         Socket::new(stream)?,
-                        (lane, guest),
+                        lane,
+                        guest,
                         slot,
                         shared.env.now(),
                     ),
@@ -137,8 +138,9 @@ impl PeerService {
 
     async fn check_hello(&self, hello: &Hello) -> Result<AdmittedStore, Rejection> {
         let store = StoreId(hello.from);
-        let registered = self.transport.shared.resolver.resolve(store).await;
         let shared = &self.transport.shared;
+        version::check_sender(hello, shared.record.versions().in_force)?;
+        let registered = shared.resolver.resolve(store).await;
         let admitted = shared
             .roster
             .admit(&shared.identity, hello, registered.as_ref())?;

@@ -6,7 +6,7 @@
 //! verified on arrival, and the totals at the end (D7). The receiver writes tables directly, and
 //! the engine later ingests them unchanged. A broken stream leaves no files behind.
 //!
-//! From cluster version 8 on, each range begins with the files of its [exported](tinykv_lsm::Export)
+//! Between stores, each range begins with the files of its [exported](tinykv_lsm::Export)
 //! tables, and its pairs are the changes to them.
 
 mod chunk;

@@ -14,10 +14,11 @@ use snapshot::{SnapshotFiles, SnapshotReceiver};
 use tempfile::TempDir;
 use tinykv_env::OsEnv;
 use tinykv_lsm::{Changes, LsmOptions};
-use tinykv_process::identity::Role;
+use tinykv_process::identity::{DataDir, Role};
 use tinykv_process::process::Stop;
 use tinykv_process::server::Listener;
 use tinykv_process::spawn::{FatalHandler, Threads};
+use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{Peer, PeerBody, RegionEpoch};
 use tokio::runtime::Handle;
@@ -133,7 +134,7 @@ impl End {
         End::start_with(store, cluster_id, start_number, at, true).await
     }
 
-    /// Starts an end that serves direct connections, or only gRPC as older releases do.
+    /// Starts an end that serves direct connections, or only gRPC as behind an HTTP proxy.
     async fn start_with(
         store: u64,
         cluster_id: u64,
@@ -152,16 +153,21 @@ impl End {
         let tasks = Tasks::new(Handle::current(), fatal.clone());
         let heard = Arc::new(Heard::default());
         let sink = Arc::<Heard>::clone(&heard);
-        let transport = Transport::new(
-            (identity, StartHistory::default()),
-            (Arc::new(at.clone()), Arc::new(())),
-            (sink, 1),
-            64 << 20,
-            tasks.clone(),
-            NodeMetrics::default(),
-            OsEnv::shared(),
-        );
         let dir = tempfile::tempdir().expect("temp dir");
+        // Without an identity, the record is kept only in memory.
+        let data_dir = DataDir::open(OsEnv::shared(), &dir.path().join("data"), Role::Store);
+        let transport = Transport::new(TransportParts {
+            identity,
+            record: data_dir.expect("a new directory").record(),
+            resolver: Arc::new(at.clone()),
+            hooks: Arc::new(()),
+            sink,
+            shards: 1,
+            queue_bytes_max: 64 << 20,
+            tasks: tasks.clone(),
+            metrics: NodeMetrics::default(),
+            env: OsEnv::shared(),
+        });
         let path = dir.path().join("snapshots");
         let files = SnapshotFiles::open(
             OsEnv::shared(),
@@ -285,6 +291,27 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
     again.heard.until("the connection comes back", back).await;
     one.end().await;
     again.end().await;
+}
+
+#[tokio::test]
+async fn stores_connect_both_ways_although_only_one_has_learned_of_the_raise() {
+    let addresses = Addresses::default();
+    let one = End::start(1, 7, 1, &addresses).await;
+    let two = End::start(2, 7, 1, &addresses).await;
+    for (end, version) in [(&one, CLUSTER_VERSION_MIN), (&two, CLUSTER_VERSION_MAX)] {
+        end.transport
+            .shared
+            .record
+            .adopt_version(version)
+            .expect("adopted");
+    }
+    one.transport.send(vec![message(1, 2, 5)]);
+    two.transport.send(vec![message(2, 1, 5)]);
+    for end in [&one, &two] {
+        end.heard.until("the message", |it| it.groups == [5]).await;
+    }
+    one.end().await;
+    two.end().await;
 }
 
 #[tokio::test]

@@ -185,7 +185,11 @@ pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),
         promise: heartbeat.promise.map(promise),
-        commits: heartbeat.commits.into_iter().map(commit_to_proto).collect(),
+        commits: heartbeat
+            .commits
+            .into_iter()
+            .map(|(group, entry)| commit_to_proto(group, entry))
+            .collect(),
     }
 }
 
@@ -194,7 +198,7 @@ pub(super) fn commit_from_proto(commit: peer::Commit) -> (GroupId, EntryId) {
     (GroupId(commit.group), EntryId { term, index })
 }
 
-pub(super) fn commit_to_proto((group, entry): (GroupId, EntryId)) -> peer::Commit {
+pub(super) fn commit_to_proto(group: GroupId, entry: EntryId) -> peer::Commit {
     peer::Commit {
         group: group.0,
         term: entry.term.0,

@@ -21,7 +21,7 @@ use crate::metrics::NodeMetrics;
 use crate::storage::Storage;
 use crate::threads::inbox::{Inbox, Item};
 use crate::threads::throttle::Throttle;
-use crate::transport::{Destination, Resolver, Sink, Transport};
+use crate::transport::{Destination, Resolver, Sink, Transport, TransportParts};
 
 const GROUP: GroupId = GroupId(5);
 const PEER: PeerId = PeerId(11);
@@ -75,15 +75,18 @@ impl Bench {
         let fatal = FatalHandler::new(|failure| panic!("{failure}"));
         let threads = Threads::new(fatal.clone());
         let pool = Pool::start(&threads, 1, Changes::default()).expect("a thread");
-        let transport = Transport::new(
-            (dir.identity().expect("established"), dir.record().starts()),
-            (Arc::new(Alone), Arc::new(())),
-            (Arc::new(Alone), 1),
-            64 << 20,
-            Tasks::new(Handle::current(), fatal.clone()),
-            NodeMetrics::default(),
-            env.shared(),
-        );
+        let transport = Transport::new(TransportParts {
+            identity: dir.identity().expect("established"),
+            record: dir.record(),
+            resolver: Arc::new(Alone),
+            hooks: Arc::new(()),
+            sink: Arc::new(Alone),
+            shards: 1,
+            queue_bytes_max: 64 << 20,
+            tasks: Tasks::new(Handle::current(), fatal.clone()),
+            metrics: NodeMetrics::default(),
+            env: env.shared(),
+        });
         let keep = [HANDLE].into();
         let files = SnapshotFiles::open(env.shared(), dir.snapshot_dir(), options().lsm, &keep);
         let jobs = Jobs {

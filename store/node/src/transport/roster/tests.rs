@@ -17,6 +17,7 @@ const HERE: Identity = Identity {
 fn hello() -> Hello {
     Hello {
         version: WIRE_VERSION,
+        version_max: WIRE_VERSION,
         cluster_id: 7,
         from: 2,
         from_incarnation: 0xb,
@@ -41,7 +42,7 @@ fn registered(incarnation: u64, start_number: u64) -> Destination {
 fn only_the_right_store_of_the_right_cluster_is_admitted() {
     let wrong = [
         Hello {
-            version: 2,
+            version: WIRE_VERSION + 1,
             ..hello()
         },
         Hello {

@@ -81,6 +81,7 @@ impl Listener {
 fn hello() -> Hello {
     Hello {
         version: WIRE_VERSION,
+        version_max: WIRE_VERSION,
         cluster_id: 7,
         from: 2,
         from_incarnation: 2,

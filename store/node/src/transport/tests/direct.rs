@@ -124,6 +124,13 @@ async fn a_bad_hello_or_frame_ends_the_connection_with_its_reason() {
             },
         )
     });
+    let record = &two.transport.shared.record;
+    record.adopt_version(CLUSTER_VERSION_MAX).expect("adopted");
+    let of_last_release = Hello {
+        version: 1,
+        ..hello.clone()
+    };
+    let old = frame(&|out| frames::put_hello(out, 0, &of_last_release));
     let mut flipped = frame(&|out| {
         frames::put_frame(out, |out| {
             out.put_slice(&encode_messages(&[message(1, 2, 9)]))
@@ -133,6 +140,7 @@ async fn a_bad_hello_or_frame_ends_the_connection_with_its_reason() {
     let cut_short = frame(&|out| frames::put_frame(out, |out| out.put_slice(&[codec::FORMAT, 1])));
     let cases = [
         (foreign, Vec::new(), "other_cluster"),
+        (old, Vec::new(), "version"),
         (frame(&frames::put_ping), Vec::new(), "out_of_order"),
         (good.clone(), flipped, "checksum"),
         (good.clone(), cut_short, "malformed"),
