@@ -9,6 +9,8 @@ mod hooks;
 mod join;
 mod local_reads;
 pub(crate) mod local_routes;
+mod options;
+mod readiness;
 mod request_limit;
 mod resp;
 mod routes;
@@ -26,14 +28,11 @@ use futures::future::OptionFuture;
 use prometheus_client::registry::Registry;
 use tinykv_backup::Keys;
 use tinykv_client::LeaderCalls;
-use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
 use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::node::{Node, NodeParts};
-use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
-use tinykv_node::readiness::Readiness;
 use tinykv_node::scrape;
 use tinykv_node::storage::Storage;
 use tinykv_node::transport::Resolver;
@@ -43,7 +42,6 @@ use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_process::memory::{self, MemoryMonitor};
 use tinykv_process::pages;
-use tinykv_process::probes::{Health, Probes};
 use tinykv_process::process::{self, Stop};
 use tinykv_process::security::Guard;
 use tinykv_process::server::{Listener, Server};
@@ -51,7 +49,7 @@ use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
 use tinykv_redis::RespServer;
-use tinykv_replica::{ShardConfig, StoreId};
+use tinykv_replica::StoreId;
 use tinykv_tls::Recipient;
 use tokio::runtime::Handle;
 
@@ -66,14 +64,14 @@ use crate::regions::consistency::{self, Checker};
 use crate::regions::{RegionsContext, integrity, load_split};
 use crate::serve::Calls;
 use crate::serve::admission::BacklogRule;
-use config::{Settings, Switch};
+use config::Settings;
 use hooks::StoreHooks;
 use local_routes::OwnRegions;
+use options::{engine_options, node_options, shard_config};
+use readiness::probes;
 use resp::RespHost;
 use services::Services;
 
-/// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
-const BACKGROUND_RATE_PER_PROCESSOR: u64 = 8 << 20;
 /// Time allowed for in-flight requests to finish at shutdown, while the replicas still run.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time allowed for answering the remaining requests after the replicas have stopped.
@@ -446,78 +444,7 @@ fn announce(identity: &Identity, address: SocketAddr) {
     tracing::info!(store, cluster, %address, "serving");
 }
 
-/// Returns the options for the log and the engine, within the process's resource limits.
-fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOptions {
-    let mut options = expiry::engine_options(expiry);
-    options.lsm.open_tables_max = descriptors::shares().tables;
-    // Flushes and compactions that are not urgent leave most of each processor to requests.
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let rate = &mut options.lsm.compaction_bytes_per_second_min;
-    *rate = (*rate).min(processors as u64 * BACKGROUND_RATE_PER_PROCESSOR);
-    limit_engine(shares, &mut options);
-    options
-}
-
-fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
-    let defaults = NodeOptions::default();
-    limit_node(
-        shares,
-        NodeOptions {
-            shards: settings.shards.map_or(defaults.shards, usize::from),
-            lease_reads: settings.lease_reads == Switch::On,
-            ..defaults
-        },
-    )
-}
-
-fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
-    let mut shard = ShardConfig::new(store, 0);
-    shard.defers_commit_notices = true;
-    shard.observe = true;
-    shard.hibernate_after_ticks = settings.hibernate_after_ticks(shard.tick);
-    shard
-}
-
 /// Returns the addresses of the placement members.
 fn placement_addresses(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
-}
-
-fn probes(
-    cluster: Arc<ClusterState>,
-    node: NodeHandle<StoreMachine>,
-    fatal: FatalHandler,
-    stop: Stop,
-) -> Probes {
-    Probes::new(fatal, stop, readiness_check(Arc::clone(&cluster), node))
-        .with_closed_check(move || cluster.role.is_closed())
-}
-
-/// Returns the function that decides whether the running store is ready.
-fn readiness_check(
-    cluster: Arc<ClusterState>,
-    node: NodeHandle<StoreMachine>,
-) -> impl Fn() -> Health {
-    // A store without replicas cannot serve anything before placement has answered.
-    let is_empty = node.directory().all().is_empty();
-    move || match node.readiness() {
-        _ if is_empty && cluster.wanted_replicas().is_none() => {
-            Health::unhealthy("joining the cluster")
-        }
-        _ if cluster.state_copy.replicas_to_replace() > 0 => Health::unhealthy(format!(
-            "replacing the former store at this address (replicas left: {})",
-            cluster.state_copy.replicas_to_replace()
-        )),
-        Readiness::Ready if cluster.role.is_closed() => {
-            Health::healthy("running; the cluster refuses clients, see /primary")
-        }
-        Readiness::Ready if node.is_out_of_space() => {
-            Health::healthy("serving reads and deletes; the disk has no room for writes")
-        }
-        Readiness::Ready if !cluster.placement_responds() => {
-            Health::healthy("serving; the placement driver does not answer this store")
-        }
-        Readiness::Ready => Health::healthy("serving"),
-        unready => Health::unhealthy(unready),
-    }
 }
