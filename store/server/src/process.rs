@@ -17,6 +17,7 @@ mod routes;
 pub mod services;
 pub(crate) mod tikv_grpc;
 pub(crate) mod tinykv_grpc;
+mod version;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -71,7 +72,10 @@ use options::{engine_options, node_options, shard_config};
 use readiness::probes;
 use resp::RespHost;
 use services::Services;
+use version::VersionWait;
 
+/// Length from which a value is stored beside the engine's tree, in bytes.
+const LARGE_VALUE_BYTES: usize = 4 << 10;
 /// Time allowed for in-flight requests to finish at shutdown, while the replicas still run.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time allowed for answering the remaining requests after the replicas have stopped.
@@ -116,10 +120,12 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let guard = Guard::open(&settings.security(), &credentials, dir.files(), addresses)?;
     let memory = MemoryMonitor::new(&budget);
     let advertised = settings.advertised(listener.address());
+    let version_wait = VersionWait::new();
     let server = listener
         .with_guard(Arc::clone(&guard))
         .with_host_names(&advertised, &settings.common.security.allowed_hosts)
         .with_memory_limits(&budget, &memory)
+        .with_startup_handlers(version_wait.handlers())
         .start();
     let placement = Arc::new(Placement::new(
         &settings.placement,
@@ -128,6 +134,9 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     ));
     let is_new = dir.identity().is_none();
     if is_new && !join::create_identity(&mut dir, &placement, &settings, &stop).await? {
+        return Ok(());
+    }
+    if !version_wait.run(&dir, &placement, &stop).await? {
         return Ok(());
     }
     let identity = dir.identity().expect("established before");
@@ -249,13 +258,20 @@ impl Store {
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let serving = Stop::new();
         let lsm = context.platform.lsm().clone();
+        lsm.separate_values(LARGE_VALUE_BYTES);
         let handle = node.handle();
         let region_bytes = move || handle.directory().memory_bytes();
         let resize_cache = move |bytes| lsm.resize_cache(bytes);
         memory.watch(&reporters, stop.clone(), region_bytes, resize_cache);
         let (platform, backlog) = (Arc::new(platform(&servers)), BacklogRule::STANDARD);
-        let memories = (&shares, memory.clone());
-        let calls = Calls::new(platform, &context, serving.clone(), memories, backlog);
+        let calls = Calls::new(
+            platform,
+            &context,
+            serving.clone(),
+            &shares,
+            memory.clone(),
+            backlog,
+        );
         let options = resp::unit_options(&settings, &shares, &hooks, listeners.guard);
         let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
         let probes = probes(cluster, node.handle(), fatal, stop.clone());

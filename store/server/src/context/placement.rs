@@ -21,7 +21,7 @@ use tinykv_client::placement::Link;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{Identity, StartHistory};
 use tinykv_process::process::Stop;
-use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_process::version::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MAX};
 use tinykv_proto::pdpb::pd_client::PdClient;
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_tls::Credentials;
@@ -140,6 +140,16 @@ impl Placement {
                 cause: format!("{:?}: {}", status.code(), status.message()),
             }
         })
+    }
+
+    /// Returns the cluster version in force. Placement of every release answers this call, also before
+    /// the store has registered.
+    pub async fn cluster_version(&self) -> Result<u32, CallError> {
+        let overview = self
+            .link
+            .call(placement::OverviewRequest::default())
+            .await?;
+        Ok(overview.cluster_version.max(CLUSTER_VERSION_FIRST))
     }
 
     /// Returns whether the cluster is bootstrapped.

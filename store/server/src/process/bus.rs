@@ -1,6 +1,6 @@
 //! Carries the frames of publish and subscribe between stores, over gRPC.
 //!
-//! Only a store with a Redis port has the service. Others answer `UNIMPLEMENTED`, as older releases do.
+//! Only a store with a Redis port has the service. Others answer `UNIMPLEMENTED`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

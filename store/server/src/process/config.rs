@@ -13,8 +13,8 @@ use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::security::{RedisPortArgs, SecurityArgs};
 use tinykv_process::settings::CommonArgs;
+use tinykv_redis::FlushableDatabases;
 use tinykv_redis::discovery::Endpoint;
-use tinykv_redis::{FlushableDatabases, MultiMode};
 
 use crate::regions::integrity::Schedule;
 use crate::regions::load_split::watch::Thresholds;
@@ -97,11 +97,6 @@ pub struct Settings {
     /// Work after which a Redis command, transaction or script fails and changes nothing
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(100..=25_000))]
     pub resp_time_limit_ms: u64,
-
-    /// Handling of a Redis EXEC with keys in several regions, below cluster version 6: `whole` locks
-    /// them and changes them atomically; `by-region` makes it atomic only within each region
-    #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = MultiMode::Whole)]
-    pub resp_multi: MultiMode,
 
     /// Members of the placement driver, separated by commas
     #[arg(

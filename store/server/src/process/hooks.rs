@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_command::value::PlacementTime;
-use tinykv_keys::cluster_version::{COPIED_TABLES_FROM, SUPPORT_FROM};
 use tinykv_node::hooks::Hooks;
 use tinykv_process::memory::Shares;
 use tinykv_raft::{GroupId, PeerId};
@@ -50,12 +49,8 @@ impl Hooks for StoreHooks {
         Hooks::on_damaged(self.changed_regions.as_ref(), group, peer);
     }
 
-    fn uses_support(&self) -> bool {
-        self.cluster.cluster_version() >= SUPPORT_FROM
-    }
-
     fn sends_tables(&self) -> bool {
-        self.cluster.cluster_version() >= COPIED_TABLES_FROM
+        true
     }
 
     fn time_ms(&self, now: Duration) -> u64 {

@@ -76,7 +76,7 @@ impl LocalReads for OwnReplicas {
             Values::Omitted,
             self.convert(freshness),
         )?;
-        match found.map(time_left) {
+        match found.map(|(value, now)| time_left(&value, now)) {
             None => Ok(Expiry::NotFound),
             Some(Ok(None)) => Ok(Expiry::Never),
             Some(Ok(Some(ms))) => Ok(Expiry::In(Duration::from_millis(ms))),

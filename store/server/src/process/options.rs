@@ -41,6 +41,7 @@ pub(super) fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
     let mut shard = ShardConfig::new(store, 0);
     shard.defers_commit_notices = true;
     shard.observe = true;
+    shard.uses_support = true;
     shard.hibernate_after_ticks = settings.hibernate_after_ticks(shard.tick);
     shard
 }

@@ -121,7 +121,6 @@ impl RespHost<'_> {
             message_bytes_max: shares.message_bytes_max(),
             settings: Arc::<ClusterState>::clone(&self.context.cluster),
             is_atomic: settings.resp_atomic == Switch::On,
-            multi: settings.resp_multi,
         }
     }
 
@@ -158,10 +157,6 @@ async fn disconnect_on_closing(cluster: Arc<ClusterState>, server: Arc<RespServe
 }
 
 impl ClusterSettings for ClusterState {
-    fn version(&self) -> Option<u32> {
-        self.knows_version().then(|| self.cluster_version())
-    }
-
     fn replicas(&self) -> Option<u32> {
         self.wanted_replicas()
     }

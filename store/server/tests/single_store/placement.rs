@@ -11,6 +11,8 @@ use futures::future::ready;
 use parking_lot::Mutex;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::pd_server::{Pd, PdServer};
+use tinykv_proto::placement::placement_server::{self, PlacementServer};
+use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tinykv_proto::{metapb, pdpb};
 use tokio::net::TcpListener;
 use tokio::sync::{broadcast, watch};
@@ -77,9 +79,11 @@ impl Placement {
             address: listener.local_addr().expect("address"),
         }));
         let service = PdServer::new(placement.clone());
+        let overview = PlacementServer::new(placement.clone());
         tasks.spawn(async move {
             tonic::transport::Server::builder()
                 .add_service(service)
+                .add_service(overview)
                 .serve_with_incoming(TcpListenerStream::new(listener))
                 .await
                 .expect("serve");
@@ -152,6 +156,20 @@ fn header() -> Option<pdpb::ResponseHeader> {
         cluster_id: CLUSTER,
         error: None,
     })
+}
+
+#[tonic::async_trait]
+impl placement_server::Placement for Placement {
+    async fn overview(
+        &self,
+        _request: Request<OverviewRequest>,
+    ) -> Result<Response<OverviewResponse>, Status> {
+        Ok(Response::new(OverviewResponse {
+            header: header(),
+            cluster_version: self.0.version.load(Ordering::Relaxed),
+            ..OverviewResponse::default()
+        }))
+    }
 }
 
 #[tonic::async_trait]

@@ -2,14 +2,10 @@
 
 use std::sync::Arc;
 
-use tinykv_keys::cluster_version::VALUE_FILES_FROM;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb;
 
 use crate::regions::RegionsContext;
-
-/// Length from which a value is stored beside the engine's tree, in bytes.
-const LARGE_VALUE_BYTES: usize = 4 << 10;
 
 /// Adopts the version in force and prepares the data directory for the requested one. Returns true
 /// if placement is waiting for confirmation of that.
@@ -21,7 +17,7 @@ pub(super) async fn adopt(context: &RegionsContext, answer: &pdpb::StoreHeartbea
     }
     let known = context.cluster.persisted_metadata().versions();
     if in_force <= known.in_force && wanted <= known.required {
-        put_in_force(context, in_force);
+        context.cluster.set_cluster_version(in_force);
         return false;
     }
     let record = Arc::clone(context.cluster.persisted_metadata());
@@ -31,7 +27,7 @@ pub(super) async fn adopt(context: &RegionsContext, answer: &pdpb::StoreHeartbea
     });
     match written.await {
         Ok(Ok(())) => {
-            put_in_force(context, in_force);
+            context.cluster.set_cluster_version(in_force);
             tracing::info!(in_force, wanted, "adopted the cluster version");
             wanted > known.required
         }
@@ -40,12 +36,5 @@ pub(super) async fn adopt(context: &RegionsContext, answer: &pdpb::StoreHeartbea
             false
         }
         Err(_closed) => false,
-    }
-}
-
-fn put_in_force(context: &RegionsContext, version: u32) {
-    context.cluster.set_cluster_version(version);
-    if version >= VALUE_FILES_FROM {
-        context.platform.lsm().separate_values(LARGE_VALUE_BYTES);
     }
 }
