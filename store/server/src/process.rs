@@ -15,67 +15,47 @@ mod request_limit;
 mod resp;
 mod routes;
 pub mod services;
+mod start;
 pub(crate) mod tikv_grpc;
 pub(crate) mod tinykv_grpc;
 mod version;
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use prometheus_client::registry::Registry;
 use tinykv_backup::Keys;
-use tinykv_client::LeaderCalls;
 use tinykv_env::{Env, OsEnv};
-use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_node::handle::NodeHandle;
-use tinykv_node::node::{Node, NodeParts};
-use tinykv_node::scrape;
+use tinykv_node::node::Node;
 use tinykv_node::storage::Storage;
-use tinykv_node::transport::Resolver;
-use tinykv_process::connections::IsRecipient;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Identity, Role};
+use tinykv_process::identity::{DataDir, Role};
 use tinykv_process::memory::{self, MemoryMonitor};
-use tinykv_process::pages;
 use tinykv_process::process::{self, Stop};
 use tinykv_process::security::Guard;
-use tinykv_process::server::{Listener, Server};
-use tinykv_process::spawn::{FatalHandler, Tasks};
-use tinykv_proto::explain::process_server::ProcessServer;
+use tinykv_process::server::Listener;
+use tinykv_process::spawn::Tasks;
 use tinykv_proto::metapb;
 use tinykv_redis::RespServer;
 use tinykv_replica::StoreId;
-use tinykv_tls::Recipient;
-use tokio::runtime::Handle;
 
 use crate::archive::fence;
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
-use crate::context::intervals::Intervals;
-use crate::context::placement::{Placement, Stores, call_failure};
-use crate::context::platform::NodePlatform;
+use crate::context::placement::{Placement, call_failure};
 use crate::raw::expiry::{self, Expiry};
 use crate::regions::consistency::{self, Checker};
 use crate::regions::{RegionsContext, integrity, load_split};
-use crate::serve::Calls;
-use crate::serve::admission::BacklogRule;
 use config::Settings;
-use hooks::StoreHooks;
-use local_routes::OwnRegions;
-use options::{engine_options, node_options, shard_config};
-use readiness::probes;
-use resp::RespHost;
+use options::engine_options;
 use services::Services;
+use start::{Listeners, Startup};
 use version::VersionWait;
 
-/// Length from which a value is stored beside the engine's tree, in bytes.
-const LARGE_VALUE_BYTES: usize = 4 << 10;
 /// Time allowed for in-flight requests to finish at shutdown, while the replicas still run.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time allowed for answering the remaining requests after the replicas have stopped.
@@ -163,11 +143,18 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let listeners = Listeners {
         grpc: server,
         resp: resp.map(|listener| listener.with_guard(Arc::clone(&guard))),
-        guard,
-        memory: (budget, memory),
     };
-    let opened = (dir, storage, expiry);
-    let store = Store::start(settings, listeners, cluster, opened, placement, &stop)?;
+    let startup = Startup {
+        settings,
+        guard,
+        shares: budget,
+        memory,
+        cluster,
+        placement,
+        expiry,
+        stop: stop.clone(),
+    };
+    let store = startup.run(dir, storage, listeners)?;
     store.reporters.spawn("policy", follow_policy);
     let outcome = match store.join(&card, &stop).await {
         Ok(()) => {
@@ -178,17 +165,6 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     };
     store.shut_down(&stop).await;
     outcome
-}
-
-/// A store's listening sockets, which are bound first during startup.
-struct Listeners {
-    grpc: Server,
-    /// The listener for Redis clients, if enabled.
-    resp: Option<tinykv_redis::Listener>,
-    /// The guard of both.
-    guard: Arc<Guard>,
-    /// The memory limits for incoming requests.
-    memory: (memory::Shares, MemoryMonitor),
 }
 
 /// A running store.
@@ -216,122 +192,6 @@ struct Store {
 }
 
 impl Store {
-    fn start(
-        settings: Settings,
-        listeners: Listeners,
-        cluster: Arc<ClusterState>,
-        (dir, storage, expiry): (DataDir, Storage, Arc<Expiry>),
-        placement: Arc<Placement>,
-        stop: &Stop,
-    ) -> Result<Store, Failure> {
-        let (env, fatal) = (Arc::clone(dir.env()), FatalHandler::exit_process());
-        let (shares, memory) = listeners.memory;
-        let was_damaged = storage.was_damaged();
-        let identity = dir.identity().expect("established before");
-        let listening_on = listeners.grpc.address();
-        let address = settings.advertised(listening_on);
-        let stores = Arc::new(Stores::new(Arc::clone(&placement), address, dir.files()));
-        let hooks = Arc::new(StoreHooks::new(&cluster, &shares));
-        let node = Node::start(NodeParts {
-            dir,
-            storage,
-            options: node_options(&settings, &shares),
-            shard: shard_config(&settings, StoreId(identity.member_id)),
-            factory: Arc::new(|_| StoreMachine),
-            resolver: stores.clone(),
-            hooks: Arc::<StoreHooks>::clone(&hooks),
-            runtime: Handle::current(),
-            fatal: fatal.clone(),
-        })?;
-        let reporters = Tasks::new(Handle::current(), fatal.clone());
-        let servers = Tasks::new(Handle::current(), fatal.clone());
-        let leaders = leader_calls(&settings, &node.handle(), &stores);
-        let platform = |tasks: &Tasks| NodePlatform {
-            node: node.handle(),
-            env: Arc::clone(&env),
-            placement: Arc::clone(&placement),
-            leaders: Arc::clone(&leaders),
-            tasks: tasks.clone(),
-        };
-        let shared = (&*hooks, stop.clone(), fatal.clone());
-        let context = store_context(platform(&reporters), &settings, shared);
-        let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
-        let serving = Stop::new();
-        let lsm = context.platform.lsm().clone();
-        lsm.separate_values(LARGE_VALUE_BYTES);
-        let handle = node.handle();
-        let region_bytes = move || handle.directory().memory_bytes();
-        let resize_cache = move |bytes| lsm.resize_cache(bytes);
-        memory.watch(&reporters, stop.clone(), region_bytes, resize_cache);
-        let (platform, backlog) = (Arc::new(platform(&servers)), BacklogRule::STANDARD);
-        let calls = Calls::new(
-            platform,
-            &context,
-            serving.clone(),
-            &shares,
-            memory.clone(),
-            backlog,
-        );
-        let options = resp::unit_options(&settings, &shares, &hooks, listeners.guard);
-        let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
-        let probes = probes(cluster, node.handle(), fatal, stop.clone());
-        let checker = Checker::new(node.handle(), context.clone(), stores.clone());
-        let process = (listening_on, placement.credentials(), shares.budget);
-        let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
-            .add_service(ProcessServer::new(node.handle()))
-            .add_service(consistency::grpc::server(checker.clone()))
-            .add_service(node.peer_service().into_server())
-            .add_service(probes.service());
-        let load_splits = load_split::Metrics::default();
-        let mut registry = process_metrics(&node.handle(), &listeners.grpc, &memory, &services);
-        checker.register(&mut registry);
-        load_splits.register(&mut registry);
-        let resp = listeners.resp.map(|listener| {
-            let host = RespHost {
-                settings: &settings,
-                listening_on,
-                node: node.handle(),
-                services: &services,
-                context: &context,
-                stores,
-                probes: &probes,
-                expiry: &expiry,
-                env: &env,
-                memory: (&shares, &memory),
-            };
-            let (server, bus) = host.serve(listener, &mut registry, (&servers, &serving));
-            routes = std::mem::take(&mut routes).add_service(bus);
-            server
-        });
-        let pages = pages::router(Arc::new(registry)).merge(probes.router());
-        let grpc = listeners
-            .grpc
-            .with_direct(node.peer_service().direct_handler())
-            .with_request_limit(request_limit::request_limit(&shares))
-            .with_recipient_check(is_recipient(identity));
-        let until = serving.clone();
-        servers.spawn_long_running("server", async move {
-            grpc.serve(routes, pages, until.requested()).await;
-        });
-        announce(&identity, listening_on);
-        Ok(Store {
-            settings,
-            env,
-            node,
-            was_damaged,
-            placement,
-            context,
-            services,
-            resp,
-            expiry,
-            checker,
-            load_splits,
-            reporters,
-            servers,
-            serving,
-        })
-    }
-
     /// Bootstraps the cluster if necessary, registers the store, and starts the background tasks.
     async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
         for (name, task) in self.services.local_tasks(&self.context) {
@@ -391,73 +251,6 @@ impl Store {
         self.servers.join(FINAL_RESPONSES_TIMEOUT).await;
         tracing::info!("stopped");
     }
-}
-
-fn store_context(
-    platform: NodePlatform,
-    settings: &Settings,
-    (hooks, stop, fatal): (&StoreHooks, Stop, FatalHandler),
-) -> StoreContext {
-    StoreContext {
-        store: StoreId(platform.node.identity().member_id),
-        platform: Arc::new(platform),
-        data_dir: settings.data_dir.clone(),
-        intervals: Intervals::default(),
-        clock: Arc::clone(&hooks.clock),
-        cluster: Arc::clone(&hooks.cluster),
-        long_reads: Arc::default(),
-        feeds: Arc::default(),
-        pauses: Arc::default(),
-        task_failures: Arc::default(),
-        stop,
-        fatal,
-    }
-}
-
-/// Creates the store's client for the leaders of other regions.
-fn leader_calls(
-    settings: &Settings,
-    node: &NodeHandle<StoreMachine>,
-    stores: &Arc<Stores>,
-) -> Arc<LeaderCalls> {
-    let known = |view| Arc::new(OwnRegions::new(node.clone(), stores, view));
-    Arc::new(LeaderCalls::beside(
-        known(KeyView::Raw),
-        known(KeyView::Encoded),
-        &placement_addresses(settings),
-        &stores.credentials(),
-    ))
-}
-
-/// Adds the process's resources to the node's report, and returns all metrics.
-fn process_metrics(
-    node: &NodeHandle<StoreMachine>,
-    grpc: &Server,
-    memory: &MemoryMonitor,
-    services: &Services,
-) -> Registry {
-    node.resources()
-        .watch_process(grpc, memory.pressure_threshold());
-    let mut registry = Registry::default();
-    scrape::register(&mut registry, node);
-    grpc.register(&mut registry);
-    memory.register(&mut registry);
-    services.register(&mut registry);
-    registry
-}
-
-fn is_recipient(identity: Identity) -> IsRecipient {
-    Arc::new(move |recipient| match recipient {
-        Recipient::Store { cluster, store } => {
-            cluster == identity.cluster_id && store.is_none_or(|id| id == identity.member_id)
-        }
-        _ => false,
-    })
-}
-
-fn announce(identity: &Identity, address: SocketAddr) {
-    let (store, cluster) = (identity.member_id, identity.cluster_id);
-    tracing::info!(store, cluster, %address, "serving");
 }
 
 /// Returns the addresses of the placement members.

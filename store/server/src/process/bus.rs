@@ -42,7 +42,8 @@ pub(super) fn start(
     discovery: Arc<Discovery>,
     stores: Arc<Stores>,
     registry: &mut Registry,
-    (tasks, stop): (&Tasks, &Stop),
+    tasks: &Tasks,
+    stop: &Stop,
 ) -> BusServer<BusService> {
     registry.register_collector(Box::new(hub.clone()));
     let prober = Box::new(GrpcProber::new(Arc::clone(&stores)));

@@ -47,7 +47,8 @@ pub(super) struct RespHost<'a> {
     pub(super) probes: &'a Probes,
     pub(super) expiry: &'a Expiry,
     pub(super) env: &'a Arc<dyn Env>,
-    pub(super) memory: (&'a Shares, &'a MemoryMonitor),
+    pub(super) shares: &'a Shares,
+    pub(super) memory: &'a MemoryMonitor,
 }
 
 impl RespHost<'_> {
@@ -56,11 +57,12 @@ impl RespHost<'_> {
         self,
         listener: Listener,
         registry: &mut Registry,
-        (tasks, stop): (&Tasks, &Stop),
+        tasks: &Tasks,
+        stop: &Stop,
     ) -> (Arc<RespServer>, BusServer<BusService>) {
         let parts = self.parts(&listener);
         let discovery = Arc::clone(&parts.discovery);
-        let bus = bus::start(&parts.hub, discovery, self.stores, registry, (tasks, stop));
+        let bus = bus::start(&parts.hub, discovery, self.stores, registry, tasks, stop);
         let server = Arc::new(RespServer::new(&listener, parts));
         server.register(registry);
         let resources = self.node.resources();
@@ -88,8 +90,13 @@ impl RespHost<'_> {
     }
 
     fn parts(&self, listener: &Listener) -> ServerParts {
-        let (settings, identity, (shares, memory)) =
-            (self.settings, self.node.identity(), self.memory);
+        let RespHost {
+            settings,
+            shares,
+            memory,
+            ..
+        } = *self;
+        let identity = self.node.identity();
         let (env, clock) = (Arc::clone(self.env), Arc::clone(&self.context.clock));
         let times = move || Times {
             placement: clock.at(env.now()),

@@ -42,7 +42,9 @@ pub(super) fn routes(
     context: &StoreContext,
     hooks: &StoreHooks,
     settings: &Settings,
-    (addr, credentials, memory): (SocketAddr, &Credentials, u64),
+    addr: SocketAddr,
+    credentials: &Credentials,
+    memory: u64,
 ) -> Result<Routes, Failure> {
     let options = ActivityOptions {
         slow_log_ms: settings.slow_log_ms,
