@@ -57,15 +57,3 @@ pub use generated::tinykv::{
     archive, backup, check, explain, export, feed, peer, placement, rebuild, security, store,
 };
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
-
-/// The former name of [`KEY_VIEW_METADATA`].
-#[deprecated(note = "use `KEY_VIEW_METADATA`")]
-pub const ASKER_METADATA: &str = KEY_VIEW_METADATA;
-
-/// The former name of [`KEY_VIEW_RAW`].
-#[deprecated(note = "use `KEY_VIEW_RAW`")]
-pub const ASKER_RAW: &str = KEY_VIEW_RAW;
-
-/// The former name of [`KEY_VIEW_ENCODED`].
-#[deprecated(note = "use `KEY_VIEW_ENCODED`")]
-pub const ASKER_ENCODED: &str = KEY_VIEW_ENCODED;

@@ -40,11 +40,6 @@ mod limits;
 mod text;
 
 pub use bounds::{Bounds, KeyView, OwnedBounds, prefix_end};
-
-// The former name. The variants of an enum cannot be imported through a type alias.
-#[doc(hidden)]
-pub use bounds::KeyView as Asker;
-
 pub use database::Database;
 pub use edges::{bootstrap_edges, bootstrap_regions, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
