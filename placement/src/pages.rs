@@ -187,7 +187,7 @@ impl Collector for Metrics {
         encode_regions(&mut gauge, view, settings, now)?;
         encode_redundancy(&mut gauge, view, settings)?;
         let wall_ms = group.wall_clock().as_millis() as u64;
-        encode_backups(&mut gauge, &state, (time_ms, wall_ms))?;
+        encode_backups(&mut gauge, &state, time_ms, wall_ms)?;
         let delays = leadership
             .collection
             .lock()
@@ -254,10 +254,8 @@ fn encode_collection(
     )?)?;
     scrape::encode_labelled_gauge(
         encoder,
-        (
-            "tinykv_placement_gc_held_seconds",
-            "History that a holder keeps beyond gc_life_ms.",
-        ),
+        "tinykv_placement_gc_held_seconds",
+        "History that a holder keeps beyond gc_life_ms.",
         "holder",
         delays
             .into_iter()
@@ -275,10 +273,8 @@ fn encode_network(
         .map(|(store, bytes)| (store.to_string(), bytes as f64));
     scrape::encode_labelled_gauge(
         encoder,
-        (
-            "tinykv_placement_lag_bytes",
-            "Committed log that a store's replicas lack.",
-        ),
+        "tinykv_placement_lag_bytes",
+        "Committed log that a store's replicas lack.",
         "store",
         lags,
     )?;
@@ -287,10 +283,8 @@ fn encode_network(
         .map(|it| (it.name, it.majorities as f64));
     scrape::encode_labelled_gauge(
         encoder,
-        (
-            "tinykv_placement_zone_majorities",
-            "Regions that stop if a zone is lost.",
-        ),
+        "tinykv_placement_zone_majorities",
+        "Regions that stop if a zone is lost.",
         "zone",
         zones,
     )
@@ -299,7 +293,8 @@ fn encode_network(
 fn encode_backups(
     gauge: &mut impl FnMut(&str, &str, u64) -> std::fmt::Result,
     state: &State,
-    (time_ms, wall_ms): (u64, u64),
+    time_ms: u64,
+    wall_ms: u64,
 ) -> std::fmt::Result {
     let archive = ArchiveSummary::new(&archive::record(state), time_ms, wall_ms);
     gauge(

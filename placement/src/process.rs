@@ -362,7 +362,7 @@ async fn find_cluster(
     credentials: &Credentials,
 ) -> Result<(Server, InitialCluster), Failure> {
     let address = args.own_address(listener.address())?;
-    let own = (args.name.as_str(), address.as_str());
+    let name = &args.name;
     let (joined, contacts) = (known_members.joined(), args.join_addresses()?);
     let has_joined = joined.is_some();
     let listed = match choose_start(listed, &address, dir.identity(), joined, dir.path())? {
@@ -370,8 +370,8 @@ async fn find_cluster(
         StartMode::Discover(listed) => listed,
         StartMode::Join => {
             let server = listener.start();
-            let admission = join_with_retries(own, &contacts, credentials).await?;
-            return Ok((server, accept(admission, own, known_members)?));
+            let admission = join_with_retries(name, &address, &contacts, credentials).await?;
+            return Ok((server, accept(admission, name, &address, known_members)?));
         }
     };
     check_addresses(&listed)?;
@@ -379,7 +379,7 @@ async fn find_cluster(
     let search = Search::new(discovery, credentials, dir.env());
     let server = listener.with_startup_handlers(search.handlers()).start();
     match search.run().await? {
-        Some(admission) => Ok((server, accept(admission, own, known_members)?)),
+        Some(admission) => Ok((server, accept(admission, name, &address, known_members)?)),
         None if has_joined => Err(Failure::storage(format!(
             "the data directory {} has begun to join a group that no listed member belongs to: \
              empty it to found a new one",

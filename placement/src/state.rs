@@ -336,7 +336,7 @@ impl State {
                 at,
                 until_ms,
                 now_ms,
-            } => self.hold_history(name, at, (until_ms, now_ms), changes),
+            } => self.hold_history(name, at, until_ms, now_ms, changes),
             Command::SetArchive(row) => Ok(self.set_archive(row, changes)),
             Command::SetPrimaryConfiguration { revision, encoded } => {
                 Ok(self.set_primary_configuration(revision, encoded, changes))

@@ -29,10 +29,11 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// fails.
 pub fn accept(
     answer: JoinResponse,
-    own: (&str, &str),
+    name: &str,
+    address: &str,
     known_members: &KnownMembers,
 ) -> Result<InitialCluster, Failure> {
-    let (joined, incarnations) = parse_response(answer, own)?;
+    let (joined, incarnations) = parse_response(answer, name, address)?;
     let remembered = known_members.persist_join(&joined, incarnations);
     remembered.map_err(|error| {
         Failure::storage(format!(
@@ -60,13 +61,14 @@ type JoinOutcome = (JoinedGroup, BTreeMap<PeerId, u64>);
 /// # Errors
 /// [`Failure::Configuration`] if the group does not know this member.
 pub(crate) async fn join_with_retries(
-    own: (&str, &str),
+    name: &str,
+    address: &str,
     contacts: &[String],
     credentials: &Credentials,
 ) -> Result<JoinResponse, Failure> {
     let request = JoinRequest {
-        name: own.0.to_owned(),
-        url: format!("http://{}", own.1),
+        name: name.to_owned(),
+        url: format!("http://{address}"),
         ..JoinRequest::default()
     };
     for round in 1_u32.. {
@@ -77,7 +79,7 @@ pub(crate) async fn join_with_retries(
                 Ok(answer) => return Err(Failure::configuration(answer.refusal)),
                 Err(status) if status.code() == Code::Unimplemented => {
                     return Err(Failure::configuration(format!(
-                        "{contact} of --join is not a placement member, or runs an older release"
+                        "{contact} of --join is not a placement member"
                     )));
                 }
                 Err(status) => happened = format!("{contact}: {}", status.message()),
@@ -115,11 +117,11 @@ pub(super) async fn with_timeout<T>(
     }
 }
 
-fn parse_response(answer: JoinResponse, own: (&str, &str)) -> Result<JoinOutcome, Failure> {
+fn parse_response(answer: JoinResponse, name: &str, address: &str) -> Result<JoinOutcome, Failure> {
     let own = InitialMember {
         id: PeerId(answer.member_id),
-        name: own.0.to_owned(),
-        address: own.1.to_owned(),
+        name: name.to_owned(),
+        address: address.to_owned(),
     };
     let (mut members, mut incarnations) = (Vec::new(), BTreeMap::new());
     for member in answer.members {

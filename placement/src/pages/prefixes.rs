@@ -47,7 +47,7 @@ pub(super) fn encode(
         let values = known
             .iter()
             .map(|(label, it)| (label.clone(), value(it) as f64));
-        scrape::encode_labelled_gauge(encoder, (&name, help), "prefix", values)?;
+        scrape::encode_labelled_gauge(encoder, &name, help, "prefix", values)?;
     }
     Ok(())
 }

@@ -304,9 +304,7 @@ impl Service {
         let (wall, now) = (group.wall_clock(), group.now());
         let state = group.state().read();
         let present = state.present_stores();
-        group
-            .clock()
-            .on_store_time(store, told, present, (wall, now));
+        group.clock().on_store_time(store, told, present, wall, now);
     }
 
     pub(super) async fn find_store(

@@ -106,7 +106,8 @@ impl State {
         &mut self,
         name: String,
         at: u64,
-        (until_ms, now_ms): (u64, u64),
+        until_ms: u64,
+        now_ms: u64,
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         let before = self.history.clone();
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!(safe_point(&state.raise_safe_point(50, 1, &mut changes)), 50);
         assert_eq!(safe_point(&state.raise_safe_point(40, 1, &mut changes)), 50);
         let mut hold = |state: &mut State, at, until| {
-            let held = state.hold_history("backup".to_owned(), at, (until, 2), &mut changes);
+            let held = state.hold_history("backup".to_owned(), at, until, 2, &mut changes);
             held.expect("it is in range")
         };
         let reply = hold(&mut state, 40, 10);

@@ -137,7 +137,8 @@ impl PhysicalClock {
         store: StoreId,
         told: Option<Duration>,
         present: impl Iterator<Item = StoreId>,
-        (wall, now): (Duration, Duration),
+        wall: Duration,
+        now: Duration,
     ) {
         let State::Undecided {
             bound, ignorant, ..

@@ -36,19 +36,25 @@ impl FollowerReads {
     /// Adds the bytes that one store has served. The sum decays exponentially, so the reports of
     /// several stores need no common interval.
     pub(super) fn record(&mut self, reads: impl Iterator<Item = (GroupId, u64)>, now: Duration) {
-        self.0.retain(|_, rate| decayed(*rate, now) >= 0.01);
+        self.0
+            .retain(|_, (rate, at)| decayed(*rate, *at, now) >= 0.01);
         for (region, bytes) in reads {
             let rate = self.0.entry(region).or_insert((0.0, now));
-            *rate = (decayed(*rate, now) + bytes as f64 / SMOOTHING_SECONDS, now);
+            *rate = (
+                decayed(rate.0, rate.1, now) + bytes as f64 / SMOOTHING_SECONDS,
+                now,
+            );
         }
     }
 
     fn bytes_per_second(&self, region: GroupId, now: Duration) -> u64 {
-        self.0.get(&region).map_or(0, |it| decayed(*it, now) as u64)
+        self.0
+            .get(&region)
+            .map_or(0, |(rate, at)| decayed(*rate, *at, now) as u64)
     }
 }
 
-fn decayed((rate, at): (f64, Duration), now: Duration) -> f64 {
+fn decayed(rate: f64, at: Duration, now: Duration) -> f64 {
     rate * (-now.saturating_sub(at).as_secs_f64() / SMOOTHING_SECONDS).exp()
 }
 

@@ -74,9 +74,9 @@ fn stores() -> impl Iterator<Item = StoreId> {
 fn after_a_long_outage_the_wall_clock_is_used_if_no_store_kept_time() {
     let morning = TODAY + 8 * HOUR;
     let mut clock = undecided(morning);
-    clock.on_store_time(StoreId(1), None, stores(), (morning, 2 * SECOND));
+    clock.on_store_time(StoreId(1), None, stores(), morning, 2 * SECOND);
     assert_eq!(clock.at(2 * SECOND), None, "the other one may have gone on");
-    clock.on_store_time(StoreId(2), None, stores(), (morning, 2 * SECOND));
+    clock.on_store_time(StoreId(2), None, stores(), morning, 2 * SECOND);
     assert_eq!(clock.at(2 * SECOND), Some(morning));
 
     let mut alone = undecided(morning);
@@ -87,12 +87,12 @@ fn after_a_long_outage_the_wall_clock_is_used_if_no_store_kept_time() {
 fn the_time_of_a_running_store_overrides_the_wall_clock() {
     for wall in [TODAY + 8 * HOUR, TODAY - 8 * HOUR] {
         let mut clock = undecided(wall);
-        clock.on_store_time(StoreId(1), None, stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(1), None, stores(), wall, 2 * SECOND);
         let told = TODAY + 30 * SECOND;
-        clock.on_store_time(StoreId(2), Some(told), stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(2), Some(told), stores(), wall, 2 * SECOND);
         assert_eq!(clock.at(2 * SECOND), Some(told));
         // Only the first one counts.
-        clock.on_store_time(StoreId(1), Some(TODAY), stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(1), Some(TODAY), stores(), wall, 2 * SECOND);
         assert_eq!(clock.at(3 * SECOND), Some(told + SECOND));
     }
 }

@@ -98,7 +98,7 @@ impl Member {
     ) -> Member {
         let mut member = Member::new(host, name, listed);
         let known = member.open_directory().expect("the directory is empty");
-        accept(response, (name, &address_of(name)), &known).expect("the response names a group");
+        accept(response, name, &address_of(name), &known).expect("the response names a group");
         member.host.establish();
         member
     }
