@@ -151,8 +151,7 @@ impl Task {
             .await
         {
             Ok(answer) => together::outcomes(&actions, answer),
-            // The store has not learned the cluster version yet.
-            Err(StepsError::Apart(_)) => vec![Outcome::DefinitelyNot; actions.len()],
+            Err(apart @ StepsError::Apart(_)) => panic!("steps may span regions, but {apart}"),
             Err(StepsError::Call(error)) => vec![self.on_error(&error); actions.len()],
         };
         for ((key, action), outcome) in actions.into_iter().zip(outcomes) {
