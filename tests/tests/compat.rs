@@ -15,14 +15,12 @@
 //! * Since 0.1.4: `values.tar.zst`, a killed cluster with value files, and its contents in
 //!   `values.jsonl.zst`. `encrypted.tar.zst` has that cluster's `backup` and `archive`, and their
 //!   `sample.key`.
-//! * Until 0.1.4: `examples`, the example programs that are new or changed in the version.
 //!
 //! The module `backup` restores the samples in `tests/compat/backups`, and `lab kill9 upgrade` runs
 //! released programs beside this one.
 
 mod archive;
 mod cluster;
-mod examples;
 mod flags;
 mod standalone;
 
