@@ -1,4 +1,4 @@
-//! Performs a rolling upgrade from an older release to this one, under a workload in which no call
+//! Performs a rolling upgrade from the last release to this one, under a workload in which no call
 //! may fail. A rolling downgrade must work until the cluster version is raised. After that, the
 //! older program must refuse to start, and change feeds must work.
 //!
@@ -10,7 +10,7 @@ mod feeds;
 use std::path::Path;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tokio::process::Command;
 use tokio::time::{Instant, interval};
@@ -91,12 +91,7 @@ async fn run(
     for program in [new, old, new] {
         for node in cluster.nodes() {
             let begin = Instant::now();
-            let asks_once = cluster.program(node) == old && matches!(node, Node::Store(_));
-            let replaced = if asks_once {
-                replace_leaderless(cluster, node, program).await
-            } else {
-                replace(cluster, node, program).await
-            };
+            let replaced = replace(cluster, node, program).await;
             replaced.map_err(|problem| format!("{node:?} to {}: {problem}", program.display()))?;
             report.replaced += 1;
             let took = begin.elapsed().as_millis() as u64;
@@ -104,13 +99,9 @@ async fn run(
         }
     }
     let version = wait(cluster).await?.cluster_version;
-    if version < feeds::SINCE_VERSION {
-        let refused = Box::pin(feeds::check_before(cluster, &writing)).await;
-        refused.map_err(|error| format!("feeds before the version is raised: {error}"))?;
-    }
     if version < CLUSTER_VERSION_MAX {
         raise_version(cluster).await?;
-        let served = Box::pin(feeds::check_after(&writing)).await;
+        let served = Box::pin(feeds::check(&writing)).await;
         served.map_err(|error| format!("feeds just after the version is raised: {error}"))?;
         for node in [Node::Placement(0), Node::Store(0)] {
             check_downgrade_refused(cluster, node, old)
@@ -119,7 +110,7 @@ async fn run(
             report.refused += 1;
         }
     }
-    let served = Box::pin(feeds::check_after(&writing)).await;
+    let served = Box::pin(feeds::check(&writing)).await;
     served.map_err(|error| format!("feeds after the upgrade: {error}"))?;
     report.load = load.stop().await?;
     match report.load.writes {
@@ -138,13 +129,13 @@ async fn raise_version(cluster: &Cluster) -> Result<(), String> {
         tries.tick().await;
         let raised = ctl(cluster, &["config", "set", "cluster_version", &version]).await;
         if raised.is_ok() || begin.elapsed() > RAISE_LIMIT {
-            return raised.map(|_| ());
+            return raised;
         }
     }
 }
 
-/// Runs `tinykv-ctl` and returns its standard output.
-async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
+/// Runs a command of `tinykv-ctl` that must succeed.
+async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<(), String> {
     let output = Command::new(cluster.program(Node::Store(0)))
         .args(["-u", &cluster.placements().join(","), "--timeout", "30"])
         .args(arguments)
@@ -152,7 +143,7 @@ async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
         .await
         .map_err(|error| error.to_string())?;
     if output.status.success() {
-        Ok(output.stdout)
+        Ok(())
     } else {
         Err(format!("{arguments:?}: {output:?}"))
     }
@@ -180,29 +171,6 @@ async fn check_downgrade_refused(
     cluster.set_program(node, &right);
     cluster.start(node).map_err(|error| error.to_string())?;
     wait(cluster).await.map(|_| ())
-}
-
-/// Evicts the leaders from a store of the old release and then replaces it. That release tries only
-/// once to transfer its leaderships when it stops.
-async fn replace_leaderless(
-    cluster: &mut Cluster,
-    node: Node,
-    program: &Path,
-) -> Result<(), String> {
-    #[derive(Deserialize)]
-    struct StoreRow {
-        id: u64,
-        address: String,
-    }
-    let listed = ctl(cluster, &["store", "list", "-o", "json"]).await?;
-    let listed: Vec<StoreRow> =
-        serde_json::from_slice(&listed).map_err(|error| error.to_string())?;
-    let store = listed.iter().find(|it| it.address == cluster.address(node));
-    let store = store.ok_or("a store that is not listed")?.id.to_string();
-    ctl(cluster, &["store", "evict-leader", &store, "--wait"]).await?;
-    replace(cluster, node, program).await?;
-    let cancelled = ctl(cluster, &["store", "cancel-evict-leader", &store]).await;
-    cancelled.map(|_| ())
 }
 
 /// Stops a process gracefully and starts `program` on its data.

@@ -61,10 +61,10 @@ enum Scenario {
         #[arg(long, default_value_t = 120)]
         seconds: u64,
     },
-    /// Perform a rolling upgrade from an older release, a downgrade, and another upgrade under
+    /// Perform a rolling upgrade from the last release, a downgrade, and another upgrade under
     /// load; no call may fail. As root, the cluster is open on a network of its own
     Upgrade {
-        /// The `tinykv-ctl` of the older release
+        /// The `tinykv-ctl` of the last release
         #[arg(long, value_name = "FILE")]
         old: PathBuf,
         /// Number of placement members
