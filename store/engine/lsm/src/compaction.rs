@@ -7,15 +7,16 @@ mod neighbours;
 mod pick;
 mod run;
 mod steps;
+mod targets;
+mod task;
 
 pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};
 pub(crate) use neighbours::pick_neighbours;
-pub(crate) use pick::{
-    CompactionTask, Reservation, debt_bytes, pick, pick_garbage, pick_matching, pick_referring,
-    pick_small,
-};
+pub(crate) use pick::{pick, pick_garbage, pick_matching, pick_referring, pick_small};
 pub(crate) use run::Compaction;
+pub(crate) use targets::debt_bytes;
+pub(crate) use task::{CompactionTask, Reservation};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::neighbours::small_runs;
-use super::pick::small_bytes_max;
+use super::targets::small_bytes_max;
 use crate::range::KeyRange;
 use crate::table::{ReadPolicy, TableIter};
 use crate::version::{TableFile, Version};

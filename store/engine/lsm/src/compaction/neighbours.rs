@@ -7,7 +7,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::pick::{CompactionTask, Reservation, is_available};
+use super::pick::is_available;
+use super::task::{CompactionTask, Reservation};
 use crate::LsmOptions;
 use crate::build::BOUNDARY_DIVISOR;
 use crate::range::KeyRange;

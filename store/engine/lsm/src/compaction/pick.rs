@@ -1,22 +1,12 @@
 //! Chooses the next compaction, as a pure function of the version, the options and the jobs in
 //! progress.
 //!
-//! # Levels
-//!
-//! The last level holds nearly all data and has no size limit. Each level above it has a target
-//! `level_multiplier` times smaller than the next, and at least 8 times smaller than the last.
-//! The level at which the target falls to
-//! `level_base_bytes` or less is the *base* level. Level 0 is merged into the base level, and the
-//! levels in between stay empty. The tree therefore has as few levels as its size requires, with
-//! six sevenths of the data in the last one.
-//!
-//! Level 0 goes straight to the last level if its keys fall into gaps there, as sorted keys do.
-//!
 //! # Order of choice
 //!
 //! Levels are compacted in order of urgency, which is the number of tables for level 0 and the
-//! excess over the target size for the others. Within a level, the table that overlaps the next
-//! level least is chosen. Small tables that overlap the same tables there go with it.
+//! excess over the [target size](super::targets) for the others. Within a level, the table that
+//! overlaps the next level least is chosen. Small tables that overlap the same tables there go with it.
+//! Level 0 goes straight to the last level if its keys fall into gaps there, as sorted keys do.
 //!
 //! Small tables in level 0, which result from forced flushes such as those for a snapshot ingest,
 //! are merged with each other first. Moving them down would rewrite far more data than they hold,
@@ -36,188 +26,17 @@
 //! abandoned. If that keeps level 0 from moving down, its newer tables are merged with each other.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::steps;
+use super::targets::{
+    LAST_LEVEL_DIVISOR, LevelTargets, compute_level_targets, level_zero_count, small_bytes_max,
+};
+use super::task::{CompactionTask, Reservation};
 use crate::LsmOptions;
 use crate::garbage::{State, Tolerance};
 use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
-
-/// The level above the last has at most `1 / LAST_LEVEL_DIVISOR` of its size. When no job is
-/// running, the upper levels are drained if they exceed both that share and their targets.
-const LAST_LEVEL_DIVISOR: u64 = 8;
-
-/// The ratio up to which that of adjacent levels grows when there are too few levels.
-const MULTIPLIER_MAX: u64 = 16;
-
-/// A level 0 table is small if its size is at most `1 / SMALL_TABLE_DIVISOR` of a memtable.
-const SMALL_TABLE_DIVISOR: u64 = 16;
-
-/// The tables and key range claimed by a running job. No conflicting compaction may be chosen.
-#[derive(Clone, Debug)]
-pub(crate) struct Reservation {
-    /// The first and last level claimed.
-    pub(crate) levels: (usize, usize),
-    /// The key range claimed in these levels.
-    pub(crate) range: KeyRange,
-    /// The tables that the job will remove.
-    pub(crate) files: BTreeSet<u64>,
-    /// Estimated size of the job's output, in bytes.
-    pub(crate) output_bytes: u64,
-}
-
-impl Reservation {
-    pub(crate) fn conflicts_with(&self, levels: (usize, usize), range: &KeyRange) -> bool {
-        // The output of a merge within level 0 stays above all tables that move down from that
-        // level.
-        let is_level_zero = self.levels == (0, 0);
-        let meets = self.levels.0 <= levels.1 && levels.0 <= self.levels.1;
-        meets && !is_level_zero && self.range.overlaps(range)
-    }
-}
-
-/// A compaction to run.
-#[derive(Clone, Debug)]
-pub(crate) struct CompactionTask {
-    /// The source level.
-    pub(crate) from: usize,
-    /// The output level. It equals `from` when merging the newest tables of level 0 or small
-    /// neighbours, and when rewriting a single table.
-    pub(crate) to: usize,
-    /// Tables to merge, with their level.
-    pub(crate) inputs: Vec<(usize, Arc<TableFile>)>,
-    /// The key range that covers all inputs.
-    pub(crate) range: KeyRange,
-    /// Whether the single input can be moved to the next level without being rewritten.
-    pub(crate) is_move: bool,
-    /// The size of the inputs that are known to stay unchanged.
-    pub(crate) spared_bytes: u64,
-    /// The key from which the single upper table's entries stay in their level, if the task is a
-    /// [step](super::steps) that moves only a part.
-    pub(crate) stays_from: Option<Bytes>,
-}
-
-impl CompactionTask {
-    pub(crate) fn reservation(&self) -> Reservation {
-        Reservation {
-            levels: (self.from, self.to),
-            range: self.range.clone(),
-            files: self.inputs.iter().map(|(_, f)| f.meta().number).collect(),
-            output_bytes: self.output_bytes(),
-        }
-    }
-
-    /// Returns the estimated output size in bytes.
-    pub(crate) fn output_bytes(&self) -> u64 {
-        if let Some(file) = self.rewritten() {
-            return file.live_bytes();
-        }
-        let written = self.inputs.iter().filter(|_| !self.is_move);
-        written
-            .map(|(_, file)| file.merged_bytes())
-            .sum::<u64>()
-            .saturating_sub(self.spared_bytes)
-    }
-
-    /// Returns the table that the task rewrites alone in its level, if that is all it does.
-    pub(crate) fn rewritten(&self) -> Option<&Arc<TableFile>> {
-        match &self.inputs[..] {
-            [(_, file)] if self.from == self.to => Some(file),
-            _ => None,
-        }
-    }
-
-    fn rewrite(level: usize, file: &Arc<TableFile>) -> CompactionTask {
-        CompactionTask {
-            from: level,
-            to: level,
-            inputs: vec![(level, file.clone())],
-            range: file.meta().range.clone(),
-            is_move: false,
-            spared_bytes: 0,
-            stays_from: None,
-        }
-    }
-}
-
-/// The target size of each level.
-struct LevelTargets {
-    /// The level into which level 0 is merged.
-    base: usize,
-    bytes: Vec<u64>,
-    /// Maximum output size of a compaction, in bytes.
-    room: u64,
-}
-
-fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTargets {
-    let last = version.level_count() - 1;
-    let largest = (1..=last).map(|level| version.level_bytes(level)).max();
-    let (mut bytes, mut base) = (vec![0; last + 1], last);
-    bytes[last] = largest.unwrap_or(0);
-    let excess = bytes[last] / LAST_LEVEL_DIVISOR / options.level_base_bytes;
-    let suffices = |it: &u64| it.saturating_pow(last.saturating_sub(2) as u32) >= excess;
-    let multiplier = (options.level_multiplier..MULTIPLIER_MAX)
-        .find(suffices)
-        .unwrap_or(options.level_multiplier.max(MULTIPLIER_MAX));
-    // In a tree that has shrunk, a level keeps its target until it is empty. Nothing may be merged
-    // past it, and draining it early could rewrite the whole next level for a few keys.
-    let occupied = (1..last)
-        .find(|&level| !version.level(level).is_empty())
-        .unwrap_or(last);
-    while base > occupied || base > 1 && bytes[base] > options.level_base_bytes {
-        let ratio = if base == last {
-            multiplier.max(LAST_LEVEL_DIVISOR)
-        } else {
-            multiplier
-        };
-        bytes[base - 1] = (bytes[base] / ratio).max(1);
-        base -= 1;
-    }
-    bytes[last] = u64::MAX;
-    LevelTargets {
-        base,
-        bytes,
-        room: u64::MAX,
-    }
-}
-
-/// Returns the size up to which a table of level 0 is small.
-pub(super) fn small_bytes_max(options: &LsmOptions) -> u64 {
-    options.memtable_bytes_max / SMALL_TABLE_DIVISOR
-}
-
-/// Counts the tables of level 0. Until writes slow down, all small ones count as the one table that
-/// they will become.
-fn level_zero_count(version: &Version, options: &LsmOptions) -> usize {
-    let tables = version.level(0);
-    if tables.len() >= options.l0_slowdown_files {
-        return tables.len();
-    }
-    let small = tables
-        .iter()
-        .filter(|it| it.weight() <= small_bytes_max(options));
-    tables.len() - small.skip(1).count()
-}
-
-/// Returns the bytes that must be compacted to bring every level within its target.
-pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
-    let targets = compute_level_targets(version, options);
-    let waiting = if level_zero_count(version, options) >= options.l0_compaction_files {
-        version.level_bytes(0)
-    } else {
-        0
-    };
-    let over = (1..version.level_count()).map(|level| {
-        version
-            .level_bytes(level)
-            .saturating_sub(targets.bytes[level])
-    });
-    waiting + over.sum::<u64>()
-}
 
 /// Returns the most urgent compaction that does not conflict with `busy` and writes at most `room`
 /// bytes.

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
 
-use super::pick::{CompactionTask, Reservation, try_build_task};
+use super::pick::try_build_task;
+use super::task::{CompactionTask, Reservation};
 use crate::LsmOptions;
 use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
