@@ -1,4 +1,4 @@
-//! Compaction: choosing the tables to merge ([`pick()`], a pure function) and merging them, in one
+//! Compaction: choosing the tables to merge ([`Picker`], which does no I/O) and merging them, in one
 //! part or in several concurrent parts.
 
 mod estimates;
@@ -12,8 +12,7 @@ mod task;
 
 pub(crate) use estimates::prepare;
 pub use filter::{CompactionFilter, DeadlineState};
-pub(crate) use neighbours::pick_neighbours;
-pub(crate) use pick::{pick, pick_garbage, pick_matching, pick_referring, pick_small};
+pub(crate) use pick::Picker;
 pub(crate) use run::Compaction;
 pub(crate) use targets::debt_bytes;
 pub(crate) use task::{CompactionTask, Reservation};

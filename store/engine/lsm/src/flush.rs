@@ -236,10 +236,10 @@ fn claim_level(
             && !jobs
                 .busy
                 .values()
-                .any(|it| it.conflicts_with((level, level), range))
+                .any(|it| it.conflicts_with(level..=level, range))
     })?;
     let busy = Reservation {
-        levels: (level, level),
+        levels: level..=level,
         range: range.clone(),
         files: BTreeSet::new(),
         output_bytes: 0,

@@ -9,7 +9,7 @@ use tinykv_sync::atomic::Ordering;
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::compaction::{self, Compaction, CompactionTask, Reservation};
+use crate::compaction::{self, Compaction, CompactionTask, Picker, Reservation};
 use crate::flush;
 use crate::garbage::Tolerance;
 use crate::memtable::Memtable;
@@ -245,7 +245,7 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
         &mut jobs,
         budget,
         |inner, version, busy, room, pending_from| {
-            compaction::pick_small(version, &inner.options, busy, room.all(), pending_from)
+            Picker::new(version, &inner.options, busy, room.all(), pending_from).small_tables()
         },
     )?;
     drop(jobs);
@@ -281,35 +281,29 @@ fn pick_any(
         .any(|it| it < before);
     let now = inner.context.env.now();
     let round = inner.values.plan_round(options, tolerance, room, now);
+    let was_damaged = inner.context.cache.was_damaged();
+    let is_abandoned = |file: &TableFile| file.damage.abandoned_gaps().is_some();
     let pick = |room| {
+        let picker = Picker::new(version, options, busy, room, pending_from);
         let garbage = || {
-            compaction::pick_garbage(version, &candidates, tolerance, busy, room).or_else(|| {
-                (round == Round::Running)
-                    .then(|| compaction::pick_referring(version, busy, room))?
+            let table = picker.most_garbage(&candidates, tolerance);
+            table.or_else(|| (round == Round::Running).then(|| picker.referring_table())?)
+        };
+        let swept = || {
+            let sweep = sweep.as_ref()?;
+            picker.matching(&|file| sweep.must_move(file), &|file| {
+                sweep.must_rewrite(file)
             })
         };
-        let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
-                      is_rewritten: &dyn Fn(&TableFile) -> bool| {
-            compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)
-        };
-        let is_abandoned = |file: &TableFile| file.damage.abandoned_gaps().is_some();
-        inner
-            .context
-            .cache
-            .was_damaged()
-            .then(|| wanted(&is_abandoned, &is_abandoned))
+        was_damaged
+            .then(|| picker.matching(&is_abandoned, &is_abandoned))
             .flatten()
             .or_else(|| tolerance.is_urgent().then(garbage)?)
-            .or_else(|| compaction::pick(version, options, busy, room, pending_from))
-            .or_else(|| {
-                let sweep = sweep.as_ref()?;
-                wanted(&|file| sweep.must_move(file), &|file| {
-                    sweep.must_rewrite(file)
-                })
-            })
+            .or_else(|| picker.due())
+            .or_else(swept)
             .or_else(garbage)
-            .or_else(|| has_old.then(|| wanted(&is_old, &is_old))?)
-            .or_else(|| compaction::pick_neighbours(version, busy, room))
+            .or_else(|| has_old.then(|| picker.matching(&is_old, &is_old))?)
+            .or_else(|| picker.small_neighbours())
     };
     let mut choice = pick(room.usual(options));
     let mut activity = Activity::Compacting;

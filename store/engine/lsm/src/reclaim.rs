@@ -85,7 +85,7 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     // Claim only the tables, not their key range, so that compactions of other tables can continue.
     let claim = (!covered.is_empty()).then(|| {
         let busy = Reservation {
-            levels: (0, 0),
+            levels: 0..=0,
             range: KeyRange::half_open(start.clone(), end.clone()),
             files: covered,
             output_bytes: 0,

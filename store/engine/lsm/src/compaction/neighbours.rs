@@ -7,12 +7,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::pick::is_available;
-use super::task::{CompactionTask, Reservation};
+use super::pick::Picker;
+use super::task::CompactionTask;
 use crate::LsmOptions;
 use crate::build::BOUNDARY_DIVISOR;
-use crate::range::KeyRange;
-use crate::version::{TableFile, Version};
+use crate::version::TableFile;
 
 /// The least number of tables that is worth a merge.
 const RUN_TABLES_MIN: usize = 4;
@@ -43,25 +42,14 @@ pub(super) fn small_runs(files: &[Arc<TableFile>], options: &LsmOptions) -> Vec<
     runs
 }
 
-/// Picks the merge of an old run, unless another job is running.
-pub(crate) fn pick_neighbours(
-    version: &Version,
-    busy: &[&Reservation],
-    room: u64,
-) -> Option<CompactionTask> {
-    let last = version.level_count() - 1;
-    let is_due = |file: &Arc<TableFile>| file.samples.is_old() && is_available(file, busy);
-    let runs = busy.is_empty().then(|| version.small_runs())?;
-    let mut runs = runs.iter().map(|it| &version.level(last)[it.clone()]);
-    let files = runs.find(|files| files.iter().all(is_due))?;
-    let task = CompactionTask {
-        from: last,
-        to: last,
-        inputs: files.iter().map(|it| (last, Arc::clone(it))).collect(),
-        range: KeyRange::hull_of(files.iter().map(|it| &it.meta().range))?,
-        is_move: false,
-        spared_bytes: 0,
-        stays_from: None,
-    };
-    (task.output_bytes() <= room).then_some(task)
+impl Picker<'_> {
+    /// Picks the merge of an old run, unless another job is running.
+    pub(crate) fn small_neighbours(&self) -> Option<CompactionTask> {
+        let last = self.last_level();
+        let is_due = |file: &Arc<TableFile>| file.samples.is_old() && self.is_available(file);
+        let runs = self.busy.is_empty().then(|| self.version.small_runs())?;
+        let mut runs = runs.iter().map(|it| &self.version.level(last)[it.clone()]);
+        let files = runs.find(|files| files.iter().all(is_due))?;
+        CompactionTask::merge_within(last, files).filter(|task| self.fits(task))
+    }
 }

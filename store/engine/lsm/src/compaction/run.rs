@@ -19,7 +19,7 @@ use tinykv_sync::Mutex;
 
 use crate::LsmError;
 use crate::build::{Alignment, OtherTables, OutputOptions, build_tables};
-use crate::compaction::CompactionTask;
+use crate::compaction::task::{CompactionTask, TaskKind};
 use crate::damage::SkippedGaps;
 use crate::extent;
 use crate::garbage::Overlaps;
@@ -139,7 +139,7 @@ impl Compaction {
         inner: &Arc<Inner>,
         pause: &mut dyn FnMut(Duration),
     ) -> Result<JobReport, LsmError> {
-        if self.task.is_move {
+        if self.task.kind == TaskKind::Move {
             let moved = self.task.inputs.iter();
             let moved = moved.map(|(_, f)| (self.task.to, f.clone())).collect();
             inner.commit(self.version_edit(&moved), moved, &[], None)?;
@@ -249,7 +249,7 @@ impl Compaction {
         cuts.extend(spared.iter().map(|file| file.meta().range.start.clone()));
 
         // The keys that stay in the upper level are the last part, so that level 0 gets a single table.
-        if let Some(stays_from) = &choice.stays_from {
+        if let Some(stays_from) = choice.stays_from() {
             cuts.retain(|it| it < stays_from);
             cuts.push(stays_from.clone());
         }
@@ -345,7 +345,7 @@ impl Compaction {
         pause: &mut dyn FnMut(Duration),
     ) -> Result<(JobReport, Tables), LsmError> {
         let (start, end) = plan.bounds(part);
-        let stays = start.is_some() && start == self.task.stays_from.as_ref();
+        let stays = start.is_some() && start == self.task.stays_from();
         let level = if stays { self.task.from } else { self.task.to };
 
         let rewritten = self.task.rewritten();

@@ -9,42 +9,36 @@ use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
 
-use super::pick::try_build_task;
-use super::task::{CompactionTask, Reservation};
-use crate::LsmOptions;
+use super::pick::Picker;
+use super::task::{CompactionTask, TaskKind};
 use crate::range::KeyRange;
-use crate::version::{TableFile, Version};
+use crate::version::TableFile;
 
-/// Returns the largest step of `whole` that writes at most `room` bytes.
-///
-/// Steps write more in total. None is taken while other jobs run, because those will return their room.
-pub(super) fn first_step(
-    version: &Version,
-    options: &LsmOptions,
-    busy: &[&Reservation],
-    whole: &CompactionTask,
-    room: u64,
-) -> Option<CompactionTask> {
-    if !busy.is_empty() || planted(Mutant::CompactionOnlyWhole) {
-        return None;
-    }
-    let upper = whole
-        .inputs
-        .iter()
-        .filter(|(level, _)| *level == whole.from);
-    let upper: Vec<Arc<TableFile>> = upper.map(|(_, file)| Arc::clone(file)).collect();
-
-    // Level 0 is ordered newest first, and an older table must not stay above a newer one.
-    let mut step = None;
-    for newest in 0..upper.len() {
-        let levels = (whole.from, whole.to);
-        let task = try_build_task(version, options, busy, levels, upper[newest..].to_vec())?;
-        if task.output_bytes() <= room {
-            return Some(task);
+impl Picker<'_> {
+    /// Returns the largest step of `whole` that fits the room.
+    ///
+    /// Steps write more in total. None is taken while other jobs run, because those will return their room.
+    pub(super) fn first_step(&self, whole: &CompactionTask) -> Option<CompactionTask> {
+        if !self.busy.is_empty() || planted(Mutant::CompactionOnlyWhole) {
+            return None;
         }
-        step = Some(task);
+        let upper = whole
+            .inputs
+            .iter()
+            .filter(|(level, _)| *level == whole.from);
+        let upper: Vec<Arc<TableFile>> = upper.map(|(_, file)| Arc::clone(file)).collect();
+
+        // Level 0 is ordered newest first, and an older table must not stay above a newer one.
+        let mut step = None;
+        for newest in 0..upper.len() {
+            let task = self.task(whole.from, whole.to, upper[newest..].to_vec())?;
+            if self.fits(&task) {
+                return Some(task);
+            }
+            step = Some(task);
+        }
+        shorten(step?, self.room)
     }
-    shorten(step?, room)
 }
 
 /// Drops the last lower tables from a task with one upper table, until it fits.
@@ -58,7 +52,9 @@ fn shorten(mut task: CompactionTask, room: u64) -> Option<CompactionTask> {
 
     // Without a lower table, the step might move no key down.
     let (_, first_left) = task.inputs.get(count).filter(|_| count >= 2)?;
-    task.stays_from = Some(first_left.meta().range.start.clone());
+    task.kind = TaskKind::PartialMerge {
+        stays_from: first_left.meta().range.start.clone(),
+    };
     task.inputs.truncate(count);
     task.range = KeyRange::hull_of(task.inputs.iter().map(|(_, it)| &it.meta().range))?;
     Some(task)

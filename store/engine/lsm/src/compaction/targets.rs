@@ -24,9 +24,8 @@ const SMALL_TABLE_DIVISOR: u64 = 16;
 pub(super) struct LevelTargets {
     /// The level into which level 0 is merged.
     pub(super) base: usize,
+    /// The target of each level in bytes: 0 above the base level, and unlimited for the last.
     pub(super) bytes: Vec<u64>,
-    /// Maximum output size of a compaction, in bytes.
-    pub(super) room: u64,
 }
 
 pub(super) fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTargets {
@@ -54,11 +53,7 @@ pub(super) fn compute_level_targets(version: &Version, options: &LsmOptions) -> 
         base -= 1;
     }
     bytes[last] = u64::MAX;
-    LevelTargets {
-        base,
-        bytes,
-        room: u64::MAX,
-    }
+    LevelTargets { base, bytes }
 }
 
 /// Returns the size up to which a table of level 0 is small.

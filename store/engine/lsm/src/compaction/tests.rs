@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::SimEnv;
 
-use super::{CompactionTask, Reservation, debt_bytes};
+use super::task::TaskKind;
+use super::{CompactionTask, Picker, Reservation, debt_bytes};
 use crate::LsmOptions;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
@@ -15,7 +16,7 @@ use crate::range::KeyRange;
 use crate::version::{FileContext, FileMeta, ObsoleteFiles, TableFile, Version};
 
 fn pick(version: &Version, options: &LsmOptions, busy: &[&Reservation]) -> Option<CompactionTask> {
-    super::pick(version, options, busy, u64::MAX, u64::MAX)
+    Picker::new(version, options, busy, u64::MAX, u64::MAX).due()
 }
 
 fn pick_old(
@@ -35,7 +36,7 @@ fn pick_old_within(
     before: u64,
 ) -> Option<CompactionTask> {
     let is_old = |file: &crate::version::TableFile| file.meta().number < before;
-    super::pick_matching(version, options, busy, room, &is_old, &is_old)
+    Picker::new(version, options, busy, room, u64::MAX).matching(&is_old, &is_old)
 }
 
 fn pick_small(
@@ -43,7 +44,7 @@ fn pick_small(
     options: &LsmOptions,
     busy: &[&Reservation],
 ) -> Option<CompactionTask> {
-    super::pick_small(version, options, busy, u64::MAX, u64::MAX)
+    Picker::new(version, options, busy, u64::MAX, u64::MAX).small_tables()
 }
 
 fn options() -> LsmOptions {
@@ -121,7 +122,7 @@ fn all_of_level_zero_compacts_into_the_last_level_of_a_small_tree() {
     let choice = pick(&version, &options(), &[]).expect("level 0 is due");
     assert_eq!((choice.from, choice.to), (0, 4));
     assert_eq!(numbers(&choice), [1, 3, 4]);
-    assert!(!choice.is_move);
+    assert_eq!(choice.kind, TaskKind::Merge { spared_bytes: 0 });
     assert_eq!(debt_bytes(&version, &options()), 20);
 }
 
@@ -146,14 +147,14 @@ fn levels_above_the_base_are_drained_and_not_skipped() {
     ]);
     let first = pick(&version, &options(), &[]).expect("level 2 is too large");
     assert_eq!((first.from, first.to), (2, 3));
-    assert!(first.is_move);
+    assert_eq!(first.kind, TaskKind::Move);
     let busy = first.reservation();
     assert!(
         pick(&version, &options(), &[&busy]).is_none(),
         "level 0 waits for it"
     );
     let elsewhere = Reservation {
-        levels: (3, 4),
+        levels: 3..=4,
         range: KeyRange::half_open("a".into(), "d".into()),
         files: [1].into(),
         output_bytes: 0,
@@ -241,11 +242,11 @@ fn a_trivial_move_to_the_last_level_requires_no_deletes() {
         &options,
         &[],
     );
-    assert!(choice.expect("over the target").is_move);
+    assert_eq!(choice.expect("over the target").kind, TaskKind::Move);
     table.deletes = 1;
     let choice = pick(&version(&[(3, table), below]), &options, &[]).expect("likewise");
     assert_eq!((choice.from, choice.to), (3, 4));
-    assert!(!choice.is_move);
+    assert_eq!(choice.kind, TaskKind::Merge { spared_bytes: 0 });
 }
 
 /// Compressed for a level above it would stay larger than it need be.
@@ -258,11 +259,18 @@ fn a_trivial_move_to_the_last_level_requires_matching_compression() {
         &options(),
         &[],
     );
-    assert!(!choice.expect("over the target").is_move);
+    assert_eq!(
+        choice.expect("over the target").kind,
+        TaskKind::Merge { spared_bytes: 0 }
+    );
     table.sequence = Some(7);
     let choice = pick(&version(&[(3, table), below]), &options(), &[]);
     let choice = choice.expect("likewise");
-    assert!(choice.is_move, "taken in as a table of the last level");
+    assert_eq!(
+        choice.kind,
+        TaskKind::Move,
+        "taken in as a table of the last level"
+    );
 }
 
 #[test]
@@ -299,7 +307,7 @@ fn upper_levels_are_drained_when_no_job_is_running() {
     let choice = pick(&tables(70), &options(), &[]).expect("more than an eighth");
     assert_eq!((choice.from, choice.to), (3, 4));
     let elsewhere = Reservation {
-        levels: (1, 2),
+        levels: 1..=2,
         range: meta(0, "x-z", 0).range,
         files: BTreeSet::new(),
         output_bytes: 0,
@@ -320,7 +328,7 @@ fn old_tables_are_revisited_down_to_the_last_level() {
     assert_eq!(numbers(&second), [5], "level 4 is worked on from a to k");
     let last = pick_old(&version, &options(), &[], 6).expect("table 1");
     assert_eq!((last.from, last.to, numbers(&last)), (4, 4, vec![1]));
-    assert!(!last.is_move);
+    assert_eq!(last.kind, TaskKind::Rewrite);
 }
 
 /// Four tables make level 0 due, up to 10 bytes are small, and a memtable holds 160.
@@ -377,7 +385,7 @@ fn small_tables_are_merged_while_older_tables_are_being_compacted() {
     let tables: Vec<_> = (2..10).map(|number| (0, meta(number, "b-y", 9))).collect();
     let version = version(&tables);
     let down = Reservation {
-        levels: (0, 4),
+        levels: 0..=4,
         range: meta(0, "b-y", 0).range,
         files: [2, 3, 4, 5].into(),
         output_bytes: 0,
@@ -416,7 +424,11 @@ fn a_compaction_that_exceeds_the_free_space_is_not_picked() {
         table_bytes_max: 100,
         ..options()
     };
-    let chosen = |room| super::pick(&version, &options, &[], room, u64::MAX).map(|c| numbers(&c));
+    let chosen = |room| {
+        Picker::new(&version, &options, &[], room, u64::MAX)
+            .due()
+            .map(|c| numbers(&c))
+    };
     assert_eq!(chosen(u64::MAX), Some(vec![3, 6]));
     assert_eq!(chosen(80), Some(vec![2, 7]));
     assert_eq!(chosen(79), Some(vec![8, 9]));

@@ -37,8 +37,9 @@ pub(super) fn plan(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[KeyRange]) 
         .filter(|number| !busy.iter().any(|it| it.files.contains(number)))
         .collect();
     let claim = |range: &KeyRange| {
+        let last_level = version.level_count() - 1;
         let busy = Reservation {
-            levels: (0, version.level_count() - 1),
+            levels: 0..=last_level,
             range: range.clone(),
             files: removed.clone(),
             output_bytes: 0,
@@ -70,7 +71,7 @@ pub(super) fn plan(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[KeyRange]) 
             remaining.tables(*level, range).next().is_none()
                 && !busy
                     .iter()
-                    .any(|it| it.conflicts_with((*level, *level), range))
+                    .any(|it| it.conflicts_with(*level..=*level, range))
         };
         // An unused level is drained at once, which would rewrite the tables below it.
         let is_used =
