@@ -19,13 +19,7 @@ pub trait Hooks: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether all processes of the cluster can support each other's leaders
-    /// ([`tinykv_replica::ShardConfig::uses_support`]). It must not return `false` again.
-    fn uses_support(&self) -> bool {
-        false
-    }
-
-    /// Returns whether all processes of the cluster accept snapshots with copied tables.
+    /// Returns whether snapshots carry large tables as files. Otherwise all data travels as pairs.
     fn sends_tables(&self) -> bool {
         false
     }

@@ -299,7 +299,7 @@ pub(crate) struct MembershipContext {
     /// The epoch that the proposer expects the region to have. Its `conf_ver` is checked at apply.
     pub(crate) epoch: RegionEpoch,
     pub(crate) changes: Vec<PeerChange>,
-    /// The epoch to which a recovery raises the region's, from cluster version 8.
+    /// The epoch to which a recovery raises the region's, if any.
     pub(crate) raised_epoch: Option<RegionEpoch>,
 }
 

@@ -27,8 +27,8 @@ pub struct ShardConfig {
     /// The vote hold that leaders ask for when they use support, which then covers the time between
     /// their rounds. It bounds the time of a fail-over under load. Default 200 ms.
     pub vote_hold_supported: Duration,
-    /// Whether leaders rely on the support of other stores, which all must be able to give. It can be
-    /// turned on later, but not off. Default false.
+    /// Whether leaders rely on the support of other stores, instead of rounds in each group. Stores
+    /// set it, and placement's members do not. Default false.
     pub uses_support: bool,
     /// Maximum bytes of entries in one append. Default 256 KiB.
     pub append_bytes_max: usize,

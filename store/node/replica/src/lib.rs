@@ -95,7 +95,7 @@
 //! # Time
 //!
 //! A timer wheel ticks each replica at its own pace (`shard/timers.rs`). A replica with work in
-//! progress gets every tick. Once the stores support each other ([`Shard::set_uses_support`]), a
+//! progress gets every tick. If the stores support each other ([`ShardConfig::uses_support`]), a
 //! settled one gets every hundredth, and the stores' heartbeats renew its lease and detect failures
 //! (`store_support.rs`). A hibernating one gets none.
 //!

@@ -123,7 +123,15 @@ impl<R> Buffers<R> {
 
 impl<S: StateMachine> Shard<S> {
     /// Creates a shard without groups.
+    ///
+    /// # Panics
+    /// If the shard uses support, and the hold after a restart would not cover this store's promises.
     pub fn new(config: ShardConfig, factory: Factory<S>) -> Shard<S> {
+        assert!(
+            !config.uses_support || config.vote_hold >= HOLD_MAX,
+            "a vote hold of {:?} is too short",
+            config.vote_hold
+        );
         Shard {
             wanted_priority: config.leader_priority,
             stall: StallDetector::default(),
@@ -162,19 +170,6 @@ impl<S: StateMachine> Shard<S> {
     /// Sets [`ShardConfig::observe_writes`] for the next runs.
     pub fn set_observe_writes(&mut self, is_on: bool) {
         self.config.observe_writes = is_on;
-    }
-
-    /// Turns on [`ShardConfig::uses_support`].
-    ///
-    /// # Panics
-    /// If the hold after a restart would not cover this store's promises.
-    pub fn set_uses_support(&mut self) {
-        assert!(
-            self.config.vote_hold >= HOLD_MAX,
-            "a vote hold of {:?} is too short",
-            self.config.vote_hold
-        );
-        self.config.uses_support = true;
     }
 
     /// Returns whether the next [`Event::Persisted`] needs a run of its own. Otherwise it can wait for

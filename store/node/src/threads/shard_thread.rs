@@ -200,9 +200,6 @@ impl<S: StateMachine> ShardThread<S> {
             .iter()
             .for_each(|event| self.directory.timeline().on_event(event, now));
         self.shard.set_observe_writes(self.hooks.wants_writes());
-        if self.hooks.uses_support() {
-            self.shard.set_uses_support();
-        }
 
         let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
         let effects = self.shard.run_once(events, now, &reader);

@@ -83,6 +83,7 @@ pub(crate) struct Cluster {
     /// Ticks of 50 ms without a request after which groups sleep.
     hibernate_after_ticks: Option<u32>,
     lease_reads: bool,
+    uses_support: bool,
     failures: Arc<Mutex<BTreeMap<u64, Failure>>>,
     changes: Changes,
 }
@@ -90,21 +91,9 @@ pub(crate) struct Cluster {
 /// Hears whenever something happens on any node: a region changes, an entry is applied, a node
 /// fails.
 #[derive(Clone, Default)]
-struct Changes(watch::Sender<()>, Mode);
-
-/// Whether the nodes support each other's leaders.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Mode {
-    #[default]
-    Rounds,
-    Support,
-}
+struct Changes(watch::Sender<()>);
 
 impl Hooks for Changes {
-    fn uses_support(&self) -> bool {
-        self.1 == Mode::Support
-    }
-
     fn on_region_changed(&self, _change: &RegionChange) {
         self.0.send_replace(());
     }
@@ -160,7 +149,7 @@ impl Cluster {
     /// Starts nodes 1 to `count` that support each other's leaders.
     pub(crate) async fn start_supported(count: u64) -> Cluster {
         let mut cluster = Cluster::new(EngineOptions::default());
-        cluster.changes.1 = Mode::Support;
+        cluster.uses_support = true;
         for store in 1..=count {
             cluster.start_node(store).await;
         }
@@ -186,6 +175,7 @@ impl Cluster {
             engine,
             hibernate_after_ticks: None,
             lease_reads: true,
+            uses_support: false,
             failures: Arc::default(),
             changes: Changes::default(),
         }
@@ -216,6 +206,7 @@ impl Cluster {
             },
             shard: ShardConfig {
                 observe: true,
+                uses_support: self.uses_support,
                 hibernate_after_ticks: self.hibernate_after_ticks,
                 ..ShardConfig::new(StoreId(store), 0)
             },
