@@ -38,7 +38,7 @@ pub enum Recipient {
 }
 
 impl Channel {
-    /// Names the recipient in every request. Older releases ignore it.
+    /// Names the recipient in every request.
     #[must_use]
     pub fn to(self, recipient: Recipient) -> Channel {
         self.with_header(

@@ -65,9 +65,6 @@ pub use maintenance::Maintenance;
 pub use open::{GroupRecovery, Recovery};
 pub use options::{EngineOptions, StandaloneOptions};
 pub use standalone::{Direction, Durability, Scan, Standalone, StandaloneSnapshot};
-/// The former name of [`Maintenance`].
-#[deprecated(note = "renamed to `Maintenance`")]
-pub type Upkeep = Maintenance;
 
 pub use bytes::Bytes;
 pub use tinykv_env::{Env, OsEnv};

@@ -346,7 +346,7 @@ impl Lsm {
     }
 
     /// Makes later flushes and compactions store values of at least `bytes_min` beside the tree, where
-    /// other compactions do not copy them. Releases before cluster version 8 cannot open such a tree.
+    /// other compactions do not copy them.
     pub fn separate_values(&self, bytes_min: usize) {
         self.inner
             .values
