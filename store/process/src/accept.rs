@@ -101,14 +101,15 @@ mod tests {
     use std::os::fd::AsRawFd;
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use nix::sys::socket::{Shutdown, shutdown};
+
     use super::*;
 
     #[tokio::test]
     async fn a_failing_accept_pauses_instead_of_spinning() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        // SAFETY: the socket is open. After this call `accept` fails immediately, as with `EMFILE`.
-        let code = unsafe { libc::shutdown(listener.as_raw_fd(), libc::SHUT_RDWR) };
-        assert_eq!(code, 0, "{}", io::Error::last_os_error());
+        // After this call `accept` fails immediately, as with `EMFILE`.
+        shutdown(listener.as_raw_fd(), Shutdown::Both).expect("the socket is open");
         let mut acceptor = Acceptor::new(listener, "gRPC", None);
         let failures = acceptor.failures();
         let (calls, three) = (AtomicU32::new(0), tokio::sync::Notify::new());

@@ -3,6 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sched::{CpuSet, sched_getaffinity};
+use nix::time::ClockId;
+use nix::unistd::Pid;
+
 use crate::cgroup::{self, ReadFile};
 
 /// The unit of the times in `/proc`, which is the same on all of Linux's architectures.
@@ -53,30 +57,19 @@ impl CpuCounters {
 
 /// Returns the number of processors on which this thread may run. The standard library's count would
 /// round a quota down.
-#[cfg(target_os = "linux")]
 fn allowed_processors() -> Option<usize> {
-    // SAFETY: a set without processors is all zeros, and the call writes at most the given size.
-    unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        let code = libc::sched_getaffinity(0, size_of_val(&set), &raw mut set);
-        (code == 0).then(|| libc::CPU_COUNT(&set) as usize)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn allowed_processors() -> Option<usize> {
-    None
+    let this_thread = Pid::from_raw(0);
+    let set = sched_getaffinity(this_thread).ok()?;
+    Some(
+        (0..CpuSet::count())
+            .filter(|it| set.is_set(*it) == Ok(true))
+            .count(),
+    )
 }
 
 fn process_time() -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: `time` is valid for writing.
-    let code = unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
-    assert_eq!(code, 0, "every process has a processor clock");
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+    let time = ClockId::CLOCK_PROCESS_CPUTIME_ID.now();
+    time.expect("every process has a processor clock").into()
 }
 
 fn counters_from(read: ReadFile<'_>, process: Duration, processors: usize) -> Option<CpuCounters> {

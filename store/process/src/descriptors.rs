@@ -7,6 +7,8 @@
 
 use std::io;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
 use crate::failure::Failure;
 
 /// Minimum descriptor limit with which a process starts.
@@ -74,49 +76,43 @@ impl Shares {
 pub fn raise_limit() -> Result<u64, Failure> {
     let fail = |error| Failure::other(format!("cannot read the limit of open files: {error}"));
     let before = limit().map_err(fail)?;
-    let raised = libc::rlimit {
-        rlim_cur: before.rlim_max,
-        rlim_max: before.rlim_max,
-    };
-    // SAFETY: `raised` outlives the call.
-    let code = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) };
-    let raised_error = (code != 0).then(io::Error::last_os_error);
+    let raised = setrlimit(Resource::RLIMIT_NOFILE, before.hard, before.hard);
     let now = limit().map_err(fail)?;
-    if now.rlim_cur < DESCRIPTORS_MIN {
+    if now.soft < DESCRIPTORS_MIN {
         return Err(Failure::configuration(format!(
             "the limit of open files is {}, but at least {DESCRIPTORS_MIN} are needed: raise it \
              with `ulimit -n`, LimitNOFILE= of systemd or ulimits of the container",
-            now.rlim_cur
+            now.soft
         )));
     }
-    if let Some(error) = raised_error {
+    if let Err(error) = raised.map_err(io::Error::from) {
         tracing::warn!("cannot raise the limit of open files: {error}");
     }
     tracing::info!(
-        limit = now.rlim_cur,
-        before = before.rlim_cur,
+        limit = now.soft,
+        before = before.soft,
         "open files are limited"
     );
-    Ok(now.rlim_cur)
+    Ok(now.soft)
 }
 
 /// Returns the shares for the process's current descriptor limit.
 pub fn shares() -> Shares {
-    Shares::from_limit(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
+    Shares::from_limit(limit().map_or(DESCRIPTORS_MIN, |limit| limit.soft))
+}
+
+/// A process's limit on open files.
+pub(crate) struct Limit {
+    /// The limit in force.
+    pub(crate) soft: u64,
+    /// The most to which the process may raise it.
+    hard: u64,
 }
 
 /// Returns the process's limit on open files.
-pub fn limit() -> io::Result<libc::rlimit> {
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: `limit` is writable and outlives the call.
-    let code = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
-    match code {
-        0 => Ok(limit),
-        _ => Err(io::Error::last_os_error()),
-    }
+pub(crate) fn limit() -> io::Result<Limit> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(Limit { soft, hard })
 }
 
 #[cfg(test)]
@@ -148,6 +144,6 @@ mod tests {
     fn the_soft_limit_is_raised_to_the_hard_limit() {
         let raised = raise_limit().expect("tests have enough");
         let limit = limit().expect("readable");
-        assert_eq!((raised, limit.rlim_cur), (limit.rlim_max, limit.rlim_max));
+        assert_eq!((raised, limit.soft), (limit.hard, limit.hard));
     }
 }

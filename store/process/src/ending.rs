@@ -9,6 +9,9 @@ use std::panic::PanicHookInfo;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use nix::sys::signal::{SigHandler, Signal, signal};
+use nix::unistd::alarm;
+
 use crate::failure::Failure;
 use crate::logging;
 
@@ -45,11 +48,10 @@ pub fn end_process_on_panic() {
 
 fn on_panic(info: &PanicHookInfo<'_>) {
     // The alarm terminates the process if the code below blocks, even on a lock this thread holds.
+    // It does so even if the handler cannot be installed, only with another status.
     // SAFETY: the handler only calls `_exit`, which is async-signal-safe.
-    unsafe {
-        libc::signal(libc::SIGALRM, on_alarm as *const () as libc::sighandler_t);
-        libc::alarm(1);
-    }
+    let _ = unsafe { signal(Signal::SIGALRM, SigHandler::Handler(on_alarm)) };
+    alarm::set(1);
     let thread = std::thread::current();
     let failure = Failure::Bug(format!(
         "the thread `{}` panicked{}: {}",

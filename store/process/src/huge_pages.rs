@@ -5,6 +5,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::sys::prctl::{get_thp_disable, set_thp_disable};
+
 /// The smallest budget that has room for huge pages.
 const BUDGET_MIN: u64 = 1 << 30;
 
@@ -17,8 +19,7 @@ static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 /// Turns huge pages off. Call this before the process starts its threads. Child processes inherit the
 /// setting.
 pub fn suspend() {
-    if control(libc::PR_GET_THP_DISABLE, 0) == 0 {
-        control(libc::PR_SET_THP_DISABLE, 1);
+    if get_thp_disable() == Ok(false) && set_thp_disable(true).is_ok() {
         IS_SUSPENDED.store(true, Ordering::Relaxed);
     }
 }
@@ -29,14 +30,9 @@ pub(crate) fn maybe_resume(resident: u64, budget: u64) {
         && resident >= RESIDENT_MIN
         && IS_SUSPENDED.swap(false, Ordering::Relaxed)
     {
-        control(libc::PR_SET_THP_DISABLE, 0);
+        // If the kernel refuses, huge pages stay off, which costs only time.
+        let _ = set_thp_disable(false);
     }
-}
-
-fn control(option: libc::c_int, value: libc::c_ulong) -> libc::c_int {
-    let unused: libc::c_ulong = 0;
-    // SAFETY: only reads or sets a flag of the process. If the kernel refuses, nothing changes.
-    unsafe { libc::prctl(option, value, unused, unused, unused) }
 }
 
 #[cfg(test)]
@@ -45,7 +41,7 @@ mod tests {
 
     #[test]
     fn huge_pages_resume_only_in_a_grown_process_with_room_for_them() {
-        let are_off = || control(libc::PR_GET_THP_DISABLE, 0) != 0;
+        let are_off = || get_thp_disable() != Ok(false);
         let were_off = are_off();
         suspend();
         maybe_resume(RESIDENT_MIN - 1, BUDGET_MIN);

@@ -29,6 +29,8 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
+
 /// The class of an I/O error, which determines how the caller should react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
@@ -110,7 +112,7 @@ impl Call {
 struct FailedCall {
     call: Call,
     path: PathBuf,
-    errno: Option<i32>,
+    errno: Option<Errno>,
     message: String,
 }
 
@@ -138,7 +140,7 @@ pub fn failed_call(call: Call, path: &Path, error: &io::Error) -> io::Error {
 /// Classifies an error from any call of [`crate::Env`] or [`crate::File`].
 pub fn classify(error: &io::Error) -> ErrorClass {
     let is_full = match errno(error) {
-        Some(errno) => errno == libc::ENOSPC || errno == libc::EDQUOT,
+        Some(errno) => errno == Errno::ENOSPC || errno == Errno::EDQUOT,
         None => matches!(
             error.kind(),
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
@@ -154,12 +156,12 @@ pub fn classify(error: &io::Error) -> ErrorClass {
 /// Returns whether the error is a temporary lack of descriptors, memory or space. Such an error
 /// never indicates damaged data or a damaged replica, however often it occurs.
 pub fn is_shortage(error: &io::Error) -> bool {
-    const SHORTAGE_ERRNOS: [i32; 5] = [
-        libc::EMFILE,
-        libc::ENFILE,
-        libc::ENOMEM,
-        libc::EAGAIN,
-        libc::EINTR,
+    const SHORTAGE_ERRNOS: [Errno; 5] = [
+        Errno::EMFILE,
+        Errno::ENFILE,
+        Errno::ENOMEM,
+        Errno::EAGAIN,
+        Errno::EINTR,
     ];
     match classify(error) {
         ErrorClass::NoSpace => true,
@@ -174,8 +176,8 @@ pub fn is_unsupported(error: &io::Error) -> bool {
     let errno = errno(error);
     let is_link = find_failed_call(error).is_some_and(|failed| failed.call == Call::Link);
     errno.is_some_and(|errno| {
-        [libc::EOPNOTSUPP, libc::ENOSYS, libc::ENOLCK].contains(&errno)
-            || is_link && errno == libc::EPERM
+        [Errno::EOPNOTSUPP, Errno::ENOSYS, Errno::ENOLCK].contains(&errno)
+            || is_link && errno == Errno::EPERM
     })
 }
 
@@ -185,13 +187,13 @@ pub fn is_unreadable(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound
-    ) || matches!(errno(error), Some(libc::EIO | libc::EBADMSG))
+    ) || matches!(errno(error), Some(Errno::EIO | Errno::EBADMSG))
 }
 
 /// Returns the operating system's error number, if there is one.
-pub fn errno(error: &io::Error) -> Option<i32> {
+pub fn errno(error: &io::Error) -> Option<Errno> {
     let known = find_failed_call(error).and_then(|failed| failed.errno);
-    known.or_else(|| error.raw_os_error())
+    known.or_else(|| error.raw_os_error().map(Errno::from_raw))
 }
 
 fn find_failed_call(error: &io::Error) -> Option<&FailedCall> {

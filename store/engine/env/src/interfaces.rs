@@ -1,55 +1,24 @@
 //! The addresses of this host.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::SockaddrStorage;
 
 /// Returns the addresses of the network interfaces that are up, in interface order.
 ///
 /// # Errors
 /// Fails if the operating system cannot list the interfaces.
 pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
-    let mut first: *mut libc::ifaddrs = std::ptr::null_mut();
-    // SAFETY: `first` is writable; it is freed below and nowhere else.
-    if unsafe { libc::getifaddrs(&raw mut first) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let mut addresses = Vec::new();
-    let mut next = first;
-    // SAFETY: the list and everything it points to stay unchanged until `freeifaddrs`, and its last
-    // entry has a null `ifa_next`.
-    while let Some(entry) = unsafe { next.as_ref() } {
-        let is_up = entry.ifa_flags & libc::IFF_UP.unsigned_abs() != 0;
-        // SAFETY: `ifa_addr` is null or points to an address of the type that its family specifies.
-        if let Some(address) = unsafe { parse_sockaddr(entry.ifa_addr) }.filter(|_| is_up) {
-            addresses.push(address);
-        }
-        next = entry.ifa_next;
-    }
-    // SAFETY: `first` came from getifaddrs, and nothing refers to the list any more.
-    unsafe { libc::freeifaddrs(first) };
-    Ok(addresses)
+    let up = getifaddrs()?.filter(|it| it.flags.contains(InterfaceFlags::IFF_UP));
+    Ok(up.filter_map(|it| ip_address(&it.address?)).collect())
 }
 
-/// # Safety
-/// `raw` must be null or point to a socket address of the length that its family implies.
-unsafe fn parse_sockaddr(raw: *const libc::sockaddr) -> Option<IpAddr> {
-    // SAFETY: guaranteed by the caller (see above); every socket address begins with its family.
-    let family = i32::from(unsafe { raw.as_ref() }?.sa_family);
-    match family {
-        libc::AF_INET => {
-            // SAFETY: the family shows that the address has this type, and it is copied with an
-            // unaligned read.
-            let found = unsafe { raw.cast::<libc::sockaddr_in>().read_unaligned() };
-            let number = u32::from_be(found.sin_addr.s_addr);
-            Some(IpAddr::V4(Ipv4Addr::from(number)))
-        }
-        libc::AF_INET6 => {
-            // SAFETY: as above.
-            let found = unsafe { raw.cast::<libc::sockaddr_in6>().read_unaligned() };
-            Some(IpAddr::V6(Ipv6Addr::from(found.sin6_addr.s6_addr)))
-        }
-        _ => None,
-    }
+fn ip_address(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
 }
 
 #[cfg(test)]

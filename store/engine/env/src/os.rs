@@ -3,12 +3,16 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::sys::statvfs::{Statvfs, statvfs};
+use nix::time::ClockId;
 
 use crate::{Call, DirEntry, DirLock, Env, File, FileHandle, failed_call};
 
@@ -23,17 +27,8 @@ impl OsEnv {
     }
 }
 
-fn stat_file_system(path: &Path) -> io::Result<libc::statvfs> {
-    let name = std::ffi::CString::new(path.as_os_str().as_bytes())
-        .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
-    let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: `name` is NUL-terminated and `stat` is writable memory of the right type.
-    let code = unsafe { libc::statvfs(name.as_ptr(), stat.as_mut_ptr()) };
-    if code != 0 {
-        return Err(failed_call(Call::Stat, path, &io::Error::last_os_error()));
-    }
-    // SAFETY: statvfs returned 0, so it filled the structure.
-    Ok(unsafe { stat.assume_init() })
+fn stat_file_system(path: &Path) -> io::Result<Statvfs> {
+    statvfs(path).map_err(|errno| failed_call(Call::Stat, path, &errno.into()))
 }
 
 impl Env for OsEnv {
@@ -130,20 +125,20 @@ impl Env for OsEnv {
 
     fn available_space(&self, path: &Path) -> io::Result<u64> {
         let stat = stat_file_system(path)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        Ok(stat.blocks_available().saturating_mul(stat.fragment_size()))
     }
 
     fn total_space(&self, path: &Path) -> Option<u64> {
         let stat = stat_file_system(path).ok()?;
-        Some(stat.f_blocks.saturating_mul(stat.f_frsize))
+        Some(stat.blocks().saturating_mul(stat.fragment_size()))
     }
 
     fn now(&self) -> Duration {
-        read_clock(libc::CLOCK_BOOTTIME)
+        read_clock(ClockId::CLOCK_BOOTTIME)
     }
 
     fn wall_clock(&self) -> Duration {
-        read_clock(libc::CLOCK_REALTIME)
+        read_clock(ClockId::CLOCK_REALTIME)
     }
 
     fn random_u64(&self) -> u64 {
@@ -220,8 +215,10 @@ impl File for OsFile {
         if let Ok(read) = usize::try_from(read) {
             return read == buf.len();
         }
-        let errno = io::Error::last_os_error().raw_os_error();
-        if let Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EPERM) = errno {
+        if matches!(
+            Errno::last(),
+            Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EPERM
+        ) {
             self.lacks_nowait.store(true, Ordering::Relaxed);
         }
         false
@@ -229,8 +226,7 @@ impl File for OsFile {
 
     fn advise_random_reads(&self) {
         // The result is ignored, because reads work without the hint.
-        // SAFETY: the descriptor is open, and the call takes only integers.
-        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
+        let _ = posix_fadvise(&self.file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
@@ -304,16 +300,9 @@ fn open(call: Call, path: &Path, options: &OpenOptions) -> io::Result<FileHandle
     }))
 }
 
-fn read_clock(id: libc::clockid_t) -> Duration {
-    let mut time = libc::timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
-    // SAFETY: `time` is writable; both clocks exist on every supported Linux.
-    let code = unsafe { libc::clock_gettime(id, &mut time) };
-    assert_eq!(code, 0, "clock_gettime({id}) failed");
-    Duration::new(
-        time.tv_sec.unsigned_abs(),
-        u32::try_from(time.tv_nsec).unwrap_or(0),
-    )
+fn read_clock(clock: ClockId) -> Duration {
+    let time = clock
+        .now()
+        .expect("both clocks exist on every supported Linux");
+    time.into()
 }

@@ -348,7 +348,7 @@ impl Machine {
 }
 
 fn system_error(call: Call, path: &Path, error: SystemError) -> io::Error {
-    failed_call(call, path, &io::Error::from_raw_os_error(error.errno()))
+    failed_call(call, path, &io::Error::from(error.errno()))
 }
 
 impl Env for SimEnv {

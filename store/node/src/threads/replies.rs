@@ -5,11 +5,10 @@
 //! the one worker that polls, and so are the tasks that it wakes. This saves a lone put about seven
 //! system calls.
 
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::FromRawFd;
+use std::io;
 use std::sync::Arc;
 
+use nix::sys::eventfd::{EfdFlags, EventFd};
 use parking_lot::Mutex;
 use tinykv_process::spawn::Tasks;
 use tinykv_replica::Outcome;
@@ -30,23 +29,17 @@ struct Shared<R> {
     /// The outcomes that the task has yet to take; `None` once the shard has stopped. The shard's
     /// requests bound their number.
     queue: Mutex<Option<Answers<R>>>,
-    /// An `eventfd`. Each write is an event, so its counter is never read.
-    signal: AsyncFd<File>,
+    /// Each write is an event, so its counter is never read.
+    signal: AsyncFd<EventFd>,
 }
 
 impl<R: Send + 'static> Replies<R> {
     /// Starts the task that delivers one shard's outcomes.
     pub(crate) fn start(tasks: &Tasks) -> io::Result<Replies<R>> {
-        // SAFETY: the call has no pointer arguments.
-        let descriptor = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-        if descriptor < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the descriptor is open, and has no other owner.
-        let file = unsafe { File::from_raw_fd(descriptor) };
+        let event = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
         let _runtime = tasks.runtime().enter();
-        // SAFETY: the file owns its descriptor, which is only written to until it is dropped.
-        let signal = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) }?;
+        // SAFETY: `event` owns its descriptor, which is only written to until it is dropped.
+        let signal = unsafe { AsyncFd::register_with_interest(event, Interest::READABLE) }?;
         let shared = Arc::new(Shared {
             queue: Mutex::new(Some(Vec::new())),
             signal,
@@ -83,7 +76,7 @@ impl<R> Drop for Replies<R> {
 
 impl<R> Shared<R> {
     fn signal(&self) {
-        let written = self.signal.get_ref().write_all(&1_u64.to_ne_bytes());
+        let written = self.signal.get_ref().write(1);
         written.expect("a counter of 64 bits does not overflow");
     }
 }

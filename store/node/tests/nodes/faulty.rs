@@ -40,7 +40,7 @@ impl FaultyEnv {
             return Ok(());
         }
         self.refused.send_modify(|refused| *refused += 1);
-        let error = io::Error::from_raw_os_error(SystemError::ProcessDescriptors.errno());
+        let error = io::Error::from(SystemError::ProcessDescriptors.errno());
         Err(failed_call(call, path, &error))
     }
 
@@ -79,7 +79,7 @@ impl File for FaultyFile {
     fn sync_data(&self) -> io::Result<()> {
         let is_marker = self.path().ends_with("FSYNC-FAILED");
         if self.syncs_fail.load(Ordering::SeqCst) && !is_marker {
-            let error = io::Error::from_raw_os_error(SystemError::Io.errno());
+            let error = io::Error::from(SystemError::Io.errno());
             Err(failed_call(Call::Sync, self.path(), &error))
         } else {
             self.file.sync_data()

@@ -7,6 +7,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Stdio;
 
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
 use tinykv_env::OsEnv;
 use tinykv_proto::backup::ManageRequest;
 use tokio::process::{Child, Command};
@@ -120,12 +122,7 @@ pub(super) fn start(parent: &Parent, dir: &Path) -> Result<Child, Failure> {
     }
     // SAFETY: prctl is async-signal-safe and touches nothing of the parent.
     unsafe {
-        command.pre_exec(|| {
-            match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong) {
-                0 => Ok(()),
-                _ => Err(io::Error::last_os_error()),
-            }
-        });
+        command.pre_exec(|| set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from));
     }
     command
         .spawn()

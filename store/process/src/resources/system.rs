@@ -1,9 +1,8 @@
 //! Reads the use of resources from the operating system. All functions may block.
 
-use std::ffi::CString;
-use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 use super::Usage;
 use crate::cgroup::{self, ReadFile};
@@ -32,31 +31,24 @@ pub struct FileSystem {
 impl FileSystem {
     /// Returns the state of the file system that holds `path`, unless the system refuses.
     pub fn of(path: &Path) -> Option<FileSystem> {
-        let name = CString::new(path.as_os_str().as_bytes()).ok()?;
-        let mut stat = MaybeUninit::<libc::statvfs>::uninit();
-        // SAFETY: `name` is NUL-terminated, and `stat` is writable memory of the right type.
-        if unsafe { libc::statvfs(name.as_ptr(), stat.as_mut_ptr()) } != 0 {
-            return None;
-        }
-        // SAFETY: the call has succeeded, so it has filled the structure.
-        let stat = unsafe { stat.assume_init() };
-        let available_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
-        let has_inodes = stat.f_files > 0 && available_bytes >= INODES_BYTES_FREE_MIN;
+        let stat = statvfs(path).ok()?;
+        let available_bytes = stat.blocks_available().saturating_mul(stat.fragment_size());
+        let has_inodes = stat.files() > 0 && available_bytes >= INODES_BYTES_FREE_MIN;
         Some(FileSystem {
-            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            total_bytes: stat.blocks().saturating_mul(stat.fragment_size()),
             available_bytes,
             inodes: has_inodes.then_some(Usage {
-                used: stat.f_files.saturating_sub(stat.f_favail),
-                limit: stat.f_files.saturating_sub(INODES_FREE_MIN),
+                used: stat.files().saturating_sub(stat.files_available()),
+                limit: stat.files().saturating_sub(INODES_FREE_MIN),
             }),
-            is_read_only: stat.f_flag & libc::ST_RDONLY != 0,
+            is_read_only: stat.flags().contains(FsFlags::ST_RDONLY),
         })
     }
 }
 
 /// Returns the number of the process's open descriptors, and their limit.
 pub fn open_files() -> Option<Usage> {
-    let limit = descriptors::limit().ok()?.rlim_cur;
+    let limit = descriptors::limit().ok()?.soft;
     // Since Linux 6.2, the directory's size is the count. Listing it needs a descriptor itself.
     let used = match std::fs::metadata(DESCRIPTORS).ok()?.len() {
         0 => std::fs::read_dir(DESCRIPTORS).map_or(limit, |entries| entries.count() as u64),

@@ -1,5 +1,7 @@
 //! Injected operating system errors, at the calls for which Linux can return them.
 
+use nix::errno::Errno;
+
 use crate::{Call, Prng};
 
 /// An operating system error that is not caused by the data.
@@ -36,16 +38,16 @@ impl SystemError {
     ];
 
     /// Returns the error number.
-    pub fn errno(self) -> i32 {
+    pub fn errno(self) -> Errno {
         match self {
-            SystemError::ProcessDescriptors => libc::EMFILE,
-            SystemError::MachineDescriptors => libc::ENFILE,
-            SystemError::Memory => libc::ENOMEM,
-            SystemError::Busy => libc::EAGAIN,
-            SystemError::DiskFull => libc::ENOSPC,
-            SystemError::QuotaFull => libc::EDQUOT,
-            SystemError::Io => libc::EIO,
-            SystemError::Unsupported => libc::EOPNOTSUPP,
+            SystemError::ProcessDescriptors => Errno::EMFILE,
+            SystemError::MachineDescriptors => Errno::ENFILE,
+            SystemError::Memory => Errno::ENOMEM,
+            SystemError::Busy => Errno::EAGAIN,
+            SystemError::DiskFull => Errno::ENOSPC,
+            SystemError::QuotaFull => Errno::EDQUOT,
+            SystemError::Io => Errno::EIO,
+            SystemError::Unsupported => Errno::EOPNOTSUPP,
         }
     }
 

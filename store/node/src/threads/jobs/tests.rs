@@ -3,6 +3,7 @@
 use std::assert_matches;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Call, Fault, SimEnv, SystemError};
 use tinykv_lsm::{Changes, SstWriter, WriteBatch};
@@ -394,13 +395,13 @@ async fn a_snapshot_waits_for_descriptors_as_long_as_it_takes() {
 
 #[test]
 fn a_long_shortage_uses_up_no_attempts() {
-    let error = |code| {
-        let source = std::io::Error::from_raw_os_error(code).into();
+    let error = |code: Errno| {
+        let source = std::io::Error::from(code).into();
         EngineError::from(LsmError::Io { source })
     };
     let mut patience = RetryState::default();
     for _ in 0..2 * ATTEMPTS_MAX {
-        assert!(patience.should_retry(GROUP, &error(libc::ENOSPC)));
+        assert!(patience.should_retry(GROUP, &error(Errno::ENOSPC)));
     }
-    assert!(patience.should_retry(GROUP, &error(libc::ENOENT)));
+    assert!(patience.should_retry(GROUP, &error(Errno::ENOENT)));
 }
