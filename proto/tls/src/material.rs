@@ -15,6 +15,7 @@ use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier}
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
+use crate::small_file::not_utf8_error;
 use crate::{Certificate, TlsError, read_small_file};
 
 const VERSIONS_SUPPORTED: &str = "ring supports TLS 1.2 and 1.3";
@@ -211,7 +212,7 @@ fn parse_certificates(
     });
     let all: Option<(Vec<_>, Vec<_>)> = parsed.collect();
     all.filter(|all| !all.0.is_empty())
-        .ok_or_else(|| malformed_error(path, "certificate"))
+        .ok_or_else(|| pem_error(path, pem, "certificate"))
 }
 
 fn certified_key(
@@ -220,7 +221,7 @@ fn certified_key(
     pem: &[u8],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
-    let no_key = || malformed_error(key, "unencrypted RSA, ECDSA or Ed25519 key");
+    let no_key = || pem_error(key, pem, "unencrypted RSA, ECDSA or Ed25519 key");
     let der = PrivateKeyDer::from_pem_slice(pem).map_err(|_| no_key())?;
     CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch {
@@ -229,6 +230,15 @@ fn certified_key(
         },
         _ => no_key(),
     })
+}
+
+/// Returns the error for a file that lacks a usable PEM section. UTF-16 gets its own, because such a
+/// file looks right in an editor.
+fn pem_error(path: &Path, pem: &[u8], wanted: &'static str) -> TlsError {
+    match pem {
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => read_error(path, &not_utf8_error()),
+        _ => malformed_error(path, wanted),
+    }
 }
 
 fn malformed_error(path: &Path, wanted: &'static str) -> TlsError {

@@ -3,8 +3,6 @@
 //! With certificates, the port can admit the cluster's users unencrypted. Without certificates there are
 //! no users, and the port can have one password, which protects no other port.
 
-use std::fs::File;
-use std::io::Read;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -126,10 +124,7 @@ pub(super) fn load_password(
             "is for stores without certificates: add the user `default`, and give --resp-login-tls optional",
         ));
     }
-    let mut text = String::new();
-    let limit = 2 * SECRET_BYTES_MAX as u64;
-    File::open(path)
-        .and_then(|file| file.take(limit).read_to_string(&mut text))
+    let text = tinykv_tls::read_small_text(path)
         .map_err(|error| refuse(&format!("cannot be read: {error}")))?;
     let password = text.trim_end_matches(['\r', '\n']);
     if !(1..=SECRET_BYTES_MAX).contains(&password.len()) || password.contains('\n') {
