@@ -77,11 +77,15 @@ impl Files<PathBuf> {
         let (mut client, server, chain) =
             match self.identity.as_ref().zip(contents.identity.as_ref()) {
                 None => (client.with_no_client_auth(), None, Vec::new()),
-                Some((paths, (certificate, key))) => {
-                    let (encoded, chain) = parse_certificates(&paths.0, certificate)?;
-                    self.verify(&paths.0, &encoded, &chain[0], verifier.as_ref())?;
+                Some(((certificate_path, key_path), (certificate, key))) => {
+                    let (encoded, chain) = parse_certificates(certificate_path, certificate)?;
+                    self.verify(certificate_path, &encoded, &chain[0], verifier.as_ref())?;
                     let own = Arc::new(SingleCertAndKey::from(certified_key(
-                        paths, encoded, key, &provider,
+                        certificate_path,
+                        key_path,
+                        encoded,
+                        key,
+                        &provider,
                     )?));
                     let mut server = ServerConfig::builder_with_provider(provider)
                         .with_safe_default_protocol_versions()
@@ -216,7 +220,8 @@ fn parse_certificates(
 }
 
 fn certified_key(
-    (certificate, key): &(PathBuf, PathBuf),
+    certificate: &Path,
+    key: &Path,
     chain: Vec<CertificateDer<'static>>,
     pem: &[u8],
     provider: &CryptoProvider,
@@ -225,8 +230,8 @@ fn certified_key(
     let der = PrivateKeyDer::from_pem_slice(pem).map_err(|_| no_key())?;
     CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch {
-            certificate: certificate.clone(),
-            key: key.clone(),
+            certificate: certificate.to_owned(),
+            key: key.to_owned(),
         },
         _ => no_key(),
     })

@@ -133,7 +133,7 @@ impl<S: StateMachine> Node<S> {
             .transport
             .limit_snapshots(parts.options.snapshot_bytes_per_second);
         let shard_threads = Threads::new(parts.fatal.clone());
-        common.start_shards(&parts, (found, sockets), &snapshots, &shard_threads)?;
+        common.start_shards(&parts, found, sockets, &snapshots, &shard_threads)?;
         let transport = common.transport.clone();
         other_threads.spawn("keep-alive", move || transport.keep_alive())?;
         let maintenance = Maintenance::start(
@@ -314,7 +314,8 @@ impl<S: StateMachine> SharedState<S> {
     fn start_shards(
         &self,
         parts: &NodeParts<S>,
-        (found, sockets): (RecoveredState, Vec<IncomingConnections>),
+        found: RecoveredState,
+        sockets: Vec<IncomingConnections>,
         snapshots: &SnapshotSender,
         threads: &Threads,
     ) -> Result<(), Failure> {
@@ -324,12 +325,8 @@ impl<S: StateMachine> SharedState<S> {
         let owners = Arc::<RangeOwners>::default();
         let mut recovered = Vec::new();
         for (number, part) in divided.into_iter().enumerate() {
-            let groups = part
-                .0
-                .iter()
-                .map(|it| it.group)
-                .chain(part.1.iter().map(|it| it.group));
-            let away = groups
+            let away = part
+                .groups()
                 .filter(|group| shard_map.set(*group, number))
                 .collect();
             let factory = Arc::clone(&parts.factory);

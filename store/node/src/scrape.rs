@@ -147,10 +147,8 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
         let round_trips = self.node.round_trips().into_iter().map(seconds);
         encode_labelled_gauge(
             &mut encoder,
-            (
-                "tinykv_peer_round_trip_seconds",
-                "Round-trip time to another process",
-            ),
+            "tinykv_peer_round_trip_seconds",
+            "Round-trip time to another process",
             "peer",
             round_trips,
         )?;
@@ -161,10 +159,8 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             .map(|it| seconds((it.store, it.duration)));
         encode_labelled_gauge(
             &mut encoder,
-            (
-                "tinykv_peer_unreachable_seconds",
-                "Time for which another process has been unreachable",
-            ),
+            "tinykv_peer_unreachable_seconds",
+            "Time for which another process has been unreachable",
             "peer",
             outages,
         )?;
@@ -180,7 +176,7 @@ fn encode_resources(
 ) -> Result<(), fmt::Error> {
     let mut encode = |name, help, value: fn(&ResourceUse) -> u64| {
         let values = report.iter().map(|it| (it.name.clone(), value(it) as f64));
-        encode_labelled_gauge(encoder, (name, help), "resource", values)
+        encode_labelled_gauge(encoder, name, help, "resource", values)
     };
     let help = "Use of a resource: bytes of the disk and of memory, or else a count";
     encode("tinykv_resource_used", help, |it| it.used)?;
@@ -240,7 +236,8 @@ fn encode_counters(
 /// Fails if the encoder does.
 pub fn encode_labelled_gauge(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
+    name: &str,
+    help: &str,
     label: &str,
     values: impl Iterator<Item = (String, f64)>,
 ) -> Result<(), fmt::Error> {

@@ -81,14 +81,14 @@ impl<V> GroupMap<V> {
     pub fn insert(&mut self, group: GroupId, value: V) -> Option<V> {
         if 2 * self.len >= self.slots.len() {
             let larger = empty_slots(2 * self.slots.len());
-            for entry in std::mem::replace(&mut self.slots, larger)
+            for (group, value) in std::mem::replace(&mut self.slots, larger)
                 .into_iter()
                 .flatten()
             {
-                self.place(entry);
+                self.place(group, value);
             }
         }
-        let previous = self.place((group, value));
+        let previous = self.place(group, value);
         self.len += usize::from(previous.is_none());
         previous
     }
@@ -101,10 +101,10 @@ impl<V> GroupMap<V> {
         // A search stops at an empty slot, so the entries behind the new gap must be placed again.
         loop {
             position = (position + 1) % self.slots.len();
-            let Some(entry) = self.slots[position].take() else {
+            let Some((next, next_value)) = self.slots[position].take() else {
                 return Some(value);
             };
-            self.place(entry);
+            self.place(next, next_value);
         }
     }
 
@@ -123,9 +123,9 @@ impl<V> GroupMap<V> {
         entries.into_iter()
     }
 
-    fn place(&mut self, entry: (GroupId, V)) -> Option<V> {
-        let position = self.position(entry.0);
-        self.slots[position].replace(entry).map(|it| it.1)
+    fn place(&mut self, group: GroupId, value: V) -> Option<V> {
+        let position = self.position(group);
+        self.slots[position].replace((group, value)).map(|it| it.1)
     }
 
     /// Returns the slot of a group, or the empty one in which it belongs.

@@ -320,7 +320,8 @@ impl Builder<'_> {
         let mut full = |writer: &TableWriter| {
             self.cut.is_due(
                 self.output.alignment,
-                (writer.size() + used_bytes, self.output.bytes_max),
+                writer.size() + used_bytes,
+                self.output.bytes_max,
                 key::user_key(writer.last_key()),
                 key::user_key(internal),
             )

@@ -322,7 +322,7 @@ fn add_lost_values(
     findings.error.get_or_insert(damage.error);
     let entries = TableIter::new(table, ReadPolicy::ReadOnce)
         .skipping(findings.gaps.iter().filter_map(|it| it.offset).collect());
-    values::for_each_reference(file, entries, (&[], &[]), &mut |user, _, values| {
+    values::for_each_reference(file, entries, &[], &[], &mut |user, _, values| {
         if values.damage.gaps().is_some_and(|all| {
             all.iter()
                 .any(|it| it.offset.is_none() || it.keys.contains(user))

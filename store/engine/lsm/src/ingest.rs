@@ -9,6 +9,7 @@
 
 mod placement;
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -86,9 +87,10 @@ pub(crate) fn run(inner: &Arc<Inner>, copies: &[PathBuf], ingest: &Ingest) -> Re
     let mut created = Vec::new();
     let built = build(
         inner,
-        (&tables, copies.len()),
+        &tables,
+        copies.len(),
         &placement,
-        sequences,
+        &sequences,
         &mut created,
     );
     let added = match built {
@@ -109,10 +111,10 @@ pub(crate) fn run(inner: &Arc<Inner>, copies: &[PathBuf], ingest: &Ingest) -> Re
             .iter()
             .map(|(origin, index)| (*origin, AppliedChange::Advance(*index)))
             .collect(),
-        last_sequence: sequences.1,
+        last_sequence: *sequences.end(),
         ..VersionEdit::default()
     };
-    inner.commit_or_remove(edit, added, &[], Some(sequences.1))?;
+    inner.commit_or_remove(edit, added, &[], Some(*sequences.end()))?;
     if let Some((origin, index)) = ingest.applied {
         inner.set_applied(origin, index);
     }
@@ -204,9 +206,10 @@ fn flush_overlapping(
 /// Links the tables into the tree and writes the range tombstones. The first `copies` are older.
 fn build(
     inner: &Arc<Inner>,
-    (tables, copies): (&[Arc<Table>], usize),
+    tables: &[Arc<Table>],
+    copies: usize,
     placement: &IngestPlan,
-    (drop_sequence, sequence): (u64, u64),
+    sequences: &RangeInclusive<u64>,
     created: &mut Vec<u64>,
 ) -> Result<Vec<(usize, Arc<TableFile>)>, LsmError> {
     let context = &inner.context;
@@ -216,7 +219,7 @@ fn build(
             .masked
             .iter()
             .fold(Fragments::default(), |all, range| {
-                all.with_delete(&range.start, &range.end, drop_sequence)
+                all.with_delete(&range.start, &range.end, *sequences.start())
             });
         let number = inner.new_file_number();
         let path = table_path(&context.dir, number);
@@ -232,7 +235,7 @@ fn build(
         context.env.hard_link(table.path(), &path)?;
         created.push(number);
         let meta = FileMeta::from_parts(number, table.size(), table.tag(), table.properties())
-            .ingested(sequence - u64::from(at < copies));
+            .ingested(*sequences.end() - u64::from(at < copies));
         added.push((level, TableFile::new(meta, context)));
     }
     if !added.is_empty() {

@@ -86,7 +86,8 @@ impl Iter {
         snapshot: Snapshot,
         merge: Merge,
         tombstones: Fragments,
-        (lower, upper): (&[u8], &[u8]),
+        lower: &[u8],
+        upper: &[u8],
         fetch: ReadPolicy,
     ) -> Iter {
         Iter {

@@ -252,7 +252,8 @@ impl Snapshot {
             self.clone(),
             Merge::new(sources),
             merged,
-            (lower, upper),
+            lower,
+            upper,
             fetch,
         )
         .salvaging(losses.cloned()))

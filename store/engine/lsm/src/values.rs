@@ -137,7 +137,8 @@ pub(crate) fn read(
 pub(crate) fn for_each_reference(
     table: &TableFile,
     mut entries: TableIter,
-    (lower, upper): (&[u8], &[u8]),
+    lower: &[u8],
+    upper: &[u8],
     each: &mut Visitor<'_>,
 ) -> Result<(), LsmError> {
     entries.seek(&key::encode_seek(lower, key::SEQUENCE_MAX))?;

@@ -111,9 +111,9 @@ impl Lsm {
                         table.check_partition(partition, &mut findings)?;
                     }
                 }
-                for bounds in ranges.iter().filter(|_| !file.values.is_empty()) {
+                for (lower, upper) in ranges.iter().filter(|_| !file.values.is_empty()) {
                     let entries = TableIter::new(Arc::clone(&table), ReadPolicy::ReadOnce);
-                    findings.record(self.verify_values(file, entries, *bounds))?;
+                    findings.record(self.verify_values(file, entries, lower, upper))?;
                 }
             }
             if findings.error.is_some() {
@@ -123,14 +123,15 @@ impl Lsm {
         Ok(())
     }
 
-    /// Reads the values to which a table's entries in `bounds` refer, and examines damaged files.
+    /// Reads the values to which a table's entries in `lower..upper` refer, and examines damaged files.
     fn verify_values(
         &self,
         file: &TableFile,
         entries: TableIter,
-        bounds: (&[u8], &[u8]),
+        lower: &[u8],
+        upper: &[u8],
     ) -> Result<(), LsmError> {
-        values::for_each_reference(file, entries, bounds, &mut |user, encoded, holder| {
+        values::for_each_reference(file, entries, lower, upper, &mut |user, encoded, holder| {
             let value = Findings::default().record(values::read(
                 file,
                 user,

@@ -67,7 +67,8 @@ impl EncodedRecords {
     pub(crate) fn set_batch(
         &mut self,
         log_id: u64,
-        (batch, encodings): (&Batch, &[BatchEncoding]),
+        batch: &Batch,
+        encodings: &[BatchEncoding],
         checked: impl Iterator<Item = Option<StoredRecord>>,
         payload_max: usize,
     ) -> Result<(), WalError> {

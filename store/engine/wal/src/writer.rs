@@ -213,7 +213,7 @@ impl Wal {
         let checked = self.check.run(&mut self.index.lock(), batch);
         let encoded = self
             .parts
-            .set_batch(self.log_id, (batch, encodings), checked, payload_max);
+            .set_batch(self.log_id, batch, encodings, checked, payload_max);
         self.write_encoded(encoded, purpose)
     }
 

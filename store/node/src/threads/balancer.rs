@@ -44,14 +44,15 @@ impl Balancer {
     /// Moves the groups that should leave shard `own`, as far as they can now. Called at each tick.
     pub(crate) fn on_tick<S: StateMachine>(
         &mut self,
-        (shards, own): (&Shards<S>, usize),
+        shards: &Shards<S>,
+        own: usize,
         shard: &mut Shard<S>,
         waiters: &mut Waiters<S::Reply>,
         now: Duration,
     ) {
         self.children.retain(|group| {
             let home = shards.shard_map().home(*group);
-            shard.peer(*group).is_some() && !shards.hand_over(*group, (own, home), shard, waiters)
+            shard.peer(*group).is_some() && !shards.hand_over(*group, own, home, shard, waiters)
         });
         let elapsed = now.saturating_sub(self.measured_at);
         if elapsed < PERIOD || shards.health().len() == 1 {
@@ -78,7 +79,7 @@ impl Balancer {
             return;
         }
         for (group, to) in moves {
-            if shards.hand_over(group, (own, to), shard, waiters) {
+            if shards.hand_over(group, own, to, shard, waiters) {
                 tracing::debug!(%group, from = own, to, "moved a busy group to another shard");
                 health[to].load.fetch_add(groups[&group], Ordering::Relaxed);
                 self.children.remove(&group);

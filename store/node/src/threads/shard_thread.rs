@@ -145,7 +145,7 @@ impl<S: StateMachine> ShardThread<S> {
             if is_tick {
                 let (shard, waiters) = (&mut self.shard, &mut self.waiters);
                 self.balancer
-                    .on_tick((&self.shards, self.number), shard, waiters, now);
+                    .on_tick(&self.shards, self.number, shard, waiters, now);
             }
         }
     }

@@ -118,7 +118,8 @@ impl<S: StateMachine> Shards<S> {
     pub(crate) fn hand_over(
         &self,
         group: GroupId,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         shard: &mut Shard<S>,
         waiters: &mut Waiters<S::Reply>,
     ) -> bool {
@@ -211,12 +212,13 @@ impl<S: StateMachine> Sink for Shards<S> {
 
     fn on_read_message(
         &self,
-        received: (StoreId, ReadMessage),
+        from: StoreId,
+        message: ReadMessage,
         boot: u64,
         env: &dyn Env,
     ) -> Vec<(StoreId, ReadMessage)> {
         self.directory
-            .on_read_message(received, boot, || env.now(), |event| self.post(event))
+            .on_read_message(from, message, boot, || env.now(), |event| self.post(event))
     }
 
     fn on_store_fresh(&self, store: StoreId) {

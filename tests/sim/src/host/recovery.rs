@@ -146,12 +146,7 @@ impl<S: StateMachine> Host<S> {
         let (mut threads, mut elsewhere, mut all_effects) =
             (Vec::new(), BTreeMap::new(), Vec::new());
         for (number, part) in found.into_iter().enumerate() {
-            let groups = part
-                .0
-                .iter()
-                .map(|it| it.group)
-                .chain(part.1.iter().map(|it| it.group));
-            elsewhere.extend(groups.map(|group| (group, number)));
+            elsewhere.extend(part.groups().map(|group| (group, number)));
             let (owners, config) = (Arc::clone(&owners), self.config.clone());
             let (shard, effects) = with_reader(&self.computer.env, engine.lsm(), |reader| {
                 Shard::recover_in(owners, config, factory(), part, reader, now)

@@ -51,7 +51,8 @@ impl Cut {
     pub(super) fn is_due(
         &mut self,
         alignment: Alignment<'_>,
-        (bytes, bytes_max): (u64, u64),
+        bytes: u64,
+        bytes_max: u64,
         last: &[u8],
         next: &[u8],
     ) -> bool {

@@ -122,7 +122,8 @@ fn checksum(salt: u64, offset: u64, framed: &[u8]) -> u32 {
 /// block's length without the trailer.
 pub(super) fn frame_into(
     out: &mut Vec<u8>,
-    (codec, body): (Codec, &[u8]),
+    codec: Codec,
+    body: &[u8],
     salt: u64,
     offset: u64,
 ) -> u32 {

@@ -281,7 +281,7 @@ impl TableWriter {
         let block = self.data.finish();
         let same = self.expected.take().filter(|it| it.bytes() == block);
         let handle = match same.as_ref().and_then(|it| it.compressed.as_ref()) {
-            Some(compressed) => self.append_encoded((Codec::Zstd, compressed))?,
+            Some(compressed) => self.append_encoded(Codec::Zstd, compressed)?,
             None => self.append(&block, self.settings.compression)?,
         };
         let mut value = Vec::new();
@@ -323,17 +323,15 @@ impl TableWriter {
     }
 
     fn append(&mut self, block: &[u8], compression: Compression) -> Result<Handle, LsmError> {
-        let compressed = self.compressor.compress(block, compression);
-        let body = match &compressed {
-            Some((codec, bytes)) => (*codec, bytes.as_slice()),
-            None => (Codec::Stored, block),
-        };
-        self.append_encoded(body)
+        match self.compressor.compress(block, compression) {
+            Some((codec, bytes)) => self.append_encoded(codec, &bytes),
+            None => self.append_encoded(Codec::Stored, block),
+        }
     }
 
-    fn append_encoded(&mut self, body: (Codec, &[u8])) -> Result<Handle, LsmError> {
+    fn append_encoded(&mut self, codec: Codec, body: &[u8]) -> Result<Handle, LsmError> {
         let offset = self.offset();
-        let len = format::frame_into(&mut self.buffer, body, self.salt, offset);
+        let len = format::frame_into(&mut self.buffer, codec, body, self.salt, offset);
         assert_eq!(
             self.offset(),
             offset + u64::from(len) + BLOCK_TRAILER_BYTES as u64

@@ -17,6 +17,7 @@
 //! wait during a drain, so it ends after at most one batch of each thread.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tinykv_sync::atomic::Ordering;
@@ -101,11 +102,11 @@ impl Inner {
         true
     }
 
-    /// Reserves an ingest's three sequence numbers, and returns the first and the last.
+    /// Reserves an ingest's three sequence numbers: for its drops, its copies and its other tables.
     pub(crate) fn reserve_for_ingest(
         &self,
         applied: Option<(OriginId, u64)>,
-    ) -> Result<(u64, u64), LsmError> {
+    ) -> Result<RangeInclusive<u64>, LsmError> {
         let mut writer = self.writer.lock();
         // The ingest will make all lower sequence numbers visible.
         self.drain(&mut writer);
@@ -114,7 +115,7 @@ impl Inner {
         }
         let first = writer.last_sequence + 1;
         writer.last_sequence += 3;
-        Ok((first, first + 2))
+        Ok(first..=first + 2)
     }
 
     /// Returns an origin's applied index, once the batch that set it is visible.

@@ -55,7 +55,8 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_merge_request(
         &mut self,
         source: GroupId,
-        (target, epoch): (GroupId, RegionEpoch),
+        target: GroupId,
+        epoch: RegionEpoch,
         request: MergeRequest,
         run: &mut Run<'_, S::Reply>,
     ) {

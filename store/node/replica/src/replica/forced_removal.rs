@@ -23,7 +23,8 @@ use crate::region::{Region, RegionEpoch};
 /// Fails if no survivor is a member of the region.
 pub fn forced_removal_entries(
     region: &Region,
-    (own, survivors): (PeerId, &BTreeSet<PeerId>),
+    own: PeerId,
+    survivors: &BTreeSet<PeerId>,
     last: EntryId,
     term: Term,
     raised_epoch: Option<RegionEpoch>,
@@ -102,8 +103,7 @@ mod tests {
             term: Term(3),
             index: LogIndex(7),
         };
-        let entries =
-            forced_removal_entries(&region(roles), (own, &survivors), last, Term(9), None)?;
+        let entries = forced_removal_entries(&region(roles), own, &survivors, last, Term(9), None)?;
         let steps = entries.iter().zip(8..).map(|(entry, index)| {
             assert_eq!(
                 entry.id,

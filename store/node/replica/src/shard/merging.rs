@@ -136,7 +136,7 @@ impl<S: StateMachine> Shard<S> {
                 target,
                 epoch,
                 request,
-            } => replica.on_merge_request(from, (target, epoch), request, run),
+            } => replica.on_merge_request(from, target, epoch, request, run),
             LocalBody::MergeStatus {
                 target,
                 epoch,

@@ -28,7 +28,21 @@ impl AppliedLogs {
 }
 
 /// The replicas and tombstones that one shard recovers.
-pub type RecoveredShard = (Vec<RecoveredReplica>, Vec<RecoveredTombstone>);
+#[derive(Clone, Debug, Default)]
+pub struct RecoveredShard {
+    /// The replicas that were found in the log.
+    pub replicas: Vec<RecoveredReplica>,
+    /// The tombstones of destroyed replicas.
+    pub tombstones: Vec<RecoveredTombstone>,
+}
+
+impl RecoveredShard {
+    /// Returns the groups of the replicas and of the tombstones.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        let replicas = self.replicas.iter().map(|it| it.group);
+        replicas.chain(self.tombstones.iter().map(|it| it.group))
+    }
+}
 
 /// Divides a store's recovered groups among its shards. Each goes to its [home](home_shard), unless
 /// its parent has to reapply the split that created it.
@@ -41,10 +55,10 @@ pub fn divide_recovered(
     let shard_of = |group| home_shard(*beside.get(&group).unwrap_or(&group), shards);
     let mut parts = vec![RecoveredShard::default(); shards];
     for found in groups {
-        parts[shard_of(found.group)].0.push(found);
+        parts[shard_of(found.group)].replicas.push(found);
     }
     for found in tombstones {
-        parts[shard_of(found.group)].1.push(found);
+        parts[shard_of(found.group)].tombstones.push(found);
     }
     parts
 }

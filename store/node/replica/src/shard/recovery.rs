@@ -97,7 +97,7 @@ impl<S: StateMachine> Shard<S> {
     ) -> Result<(Shard<S>, Effects<S::Reply>), RecoverError> {
         let mut shard = Shard::new(config, factory);
         shard.range_owners = range_owners;
-        shard.recovered(found.0, found.1, reader, now)
+        shard.recovered(found.replicas, found.tombstones, reader, now)
     }
 
     fn recovered(

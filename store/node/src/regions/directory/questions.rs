@@ -72,7 +72,8 @@ impl Directory {
     /// shards.
     pub fn on_read_message(
         &self,
-        (from, message): (StoreId, ReadMessage),
+        from: StoreId,
+        message: ReadMessage,
         boot: u64,
         now: impl Fn() -> Duration,
         mut post: impl FnMut(Event),
