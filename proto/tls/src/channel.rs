@@ -25,7 +25,7 @@ use crate::traffic::{CountingStream, Traffic};
 const PING_INTERVAL: Duration = Duration::from_secs(3);
 
 /// hyper adds the timeout to an instant, which `Duration::MAX` would overflow.
-const PING_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+const PING_TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// HTTP/2 receive windows per stream and per connection, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;

@@ -40,7 +40,7 @@ const ADDRESSES_MAX: usize = 16;
 const DOUBLINGS_MAX: u32 = 2;
 
 /// Time after the last timeout at which a limit returns to its setting.
-const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_mins(1);
 
 /// Maximum number of remembered hosts. Beyond it, the lowest in sort order is forgotten.
 const HOSTS_MAX: usize = 4_096;

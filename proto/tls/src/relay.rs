@@ -40,7 +40,7 @@ const REPORT_TTL: Duration = Duration::from_secs(15);
 const RELAYS_MAX: usize = 3;
 
 /// Silence after which a relay ends a connection. Its ends ping far more often.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// Size of a relay's buffer for one direction.
 const BUFFER_BYTES: usize = 32 << 10;

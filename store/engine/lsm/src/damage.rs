@@ -32,7 +32,7 @@ use crate::{Lsm, LsmError, Snapshot, values};
 /// Interval between examinations of a damaged table whose reads keep failing.
 const EXAMINE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// Interval between examinations of any other damaged table. A disk's errors may pass.
-const EXAMINE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+const EXAMINE_INTERVAL_MAX: Duration = Duration::from_mins(5);
 
 /// The offset of a gap that is a lost value. No block has it, so iterators skip none.
 const LOST_VALUE: Option<u64> = Some(u64::MAX);

@@ -28,7 +28,7 @@ const STEP_TABLES: u64 = 2;
 /// Initial backoff for compactions at least as large as one that ran out of space.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum backoff after repeatedly running out of space.
-const BACKOFF_MAX: Duration = Duration::from_secs(300);
+const BACKOFF_MAX: Duration = Duration::from_mins(5);
 
 /// Interval between checks of free space while compactions are waiting for it.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ const SMALL_SEGMENTS_TARGET: u32 = 3;
 /// The limit that maintenance assumes on a short disk, in segments. Writes may still exceed it.
 const SMALL_SEGMENTS_MAX: u32 = 8;
 /// The time without a new segment after which the log counts as idle.
-const IDLE_AFTER: Duration = Duration::from_secs(120);
+const IDLE_AFTER: Duration = Duration::from_mins(2);
 
 impl Wal {
     /// Sets whether the disk is short of space. [`Wal::maintain`] then keeps the log small, and returns the

@@ -17,7 +17,7 @@ const ALL_EVENTS_MAX: usize = 65_536;
 
 /// Identical events within this time are merged into a count, so that a flood of refusals does not
 /// displace other events.
-const COALESCE_WINDOW: Duration = Duration::from_secs(60);
+const COALESCE_WINDOW: Duration = Duration::from_mins(1);
 
 /// The recent events of all regions.
 #[derive(Debug, Default)]

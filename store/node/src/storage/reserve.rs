@@ -44,7 +44,7 @@ const DELETED_DIVISOR: u64 = 4;
 /// Initial delay before the file is rewritten after a write failed for lack of space.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum delay before the file is rewritten.
-const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_mins(1);
 /// The time for which jobs must lack room before that is reported.
 const LACKS_ROOM_AFTER: Duration = Duration::from_secs(5);
 /// The grace is a memtable divided by this number. That is more than the portion of deletes which a

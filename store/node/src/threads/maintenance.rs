@@ -27,7 +27,7 @@ use crate::storage::reserve::Reserve;
 
 /// Maximum time that an idle worker waits for a change of the tree before it checks for work
 /// anyway. Work that no change signals is scheduled by [`tinykv_lsm::Lsm::work_due_in`].
-const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// Minimum timeout of that wait, even if work is due sooner.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Delay after a failed job.

@@ -10,7 +10,7 @@ const FAILURES_FREE: u32 = 3;
 const WAIT_MIN: Duration = Duration::from_millis(125);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time without a new failure after which earlier failures are forgotten.
-const FAILURE_TTL: Duration = Duration::from_secs(60);
+const FAILURE_TTL: Duration = Duration::from_mins(1);
 /// Maximum number of remembered (user, address) pairs with a successful login. At the limit, the
 /// set is cleared.
 const KNOWN_LOGINS_MAX: usize = 16_384;

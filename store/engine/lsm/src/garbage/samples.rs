@@ -18,7 +18,7 @@ use crate::{CompactionFilter, DeadlineState, LsmError};
 /// Maximum number of samples of a table. A share of a fifth is then known to within 5 percentage points.
 pub(super) const SAMPLES_MAX: u64 = 64;
 /// Time after its sampling at which a table counts as old.
-pub(crate) const OLD_AFTER: Duration = Duration::from_secs(120);
+pub(crate) const OLD_AFTER: Duration = Duration::from_mins(2);
 /// The cost of checking one sample, in bytes read: in memory, and in other tables.
 const CHECK_COST: u64 = 256;
 const LOOKUP_COST: u64 = 4 << 10;

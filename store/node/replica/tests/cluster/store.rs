@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -328,7 +327,7 @@ impl Store {
             if !is_progress {
                 probe(self, clock);
             }
-            Ok::<(), Infallible>(())
+            Ok::<(), !>(())
         });
     }
 
