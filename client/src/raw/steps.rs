@@ -70,8 +70,6 @@ impl EncodedSteps {
 pub enum Scope {
     /// Keys of any regions. Keys of several regions make a raw transaction.
     AnyRegions,
-    /// Keys of one region.
-    OneRegion,
     /// Keys of one region that begin with the prefixes of their keyspaces.
     Keyspace,
 }
@@ -99,7 +97,7 @@ impl RawClient {
         };
         let outcome = match scope {
             Scope::AnyRegions => Box::pin(self.transact_anywhere(encoded)).await?,
-            Scope::OneRegion | Scope::Keyspace => self.transact(encoded).await?,
+            Scope::Keyspace => self.transact(encoded).await?,
         };
         Ok(StepsOutcome::decode(&outcome).map_err(|error| unreadable_outcome(&error))?)
     }
