@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -56,8 +56,6 @@ pub(crate) struct Known {
 pub(crate) struct Shared {
     pub(crate) known: watch::Sender<Known>,
     pub(crate) time_ms: AtomicU64,
-    /// The cluster version in force.
-    pub(crate) version: AtomicU32,
     orders: broadcast::Sender<pdpb::RegionHeartbeatResponse>,
     next_id: Mutex<u64>,
     address: SocketAddr,
@@ -73,7 +71,6 @@ impl Placement {
         let placement = Placement(Arc::new(Shared {
             known: watch::Sender::default(),
             time_ms: AtomicU64::new(1_000_000),
-            version: AtomicU32::new(CLUSTER_VERSION_MAX),
             orders: broadcast::Sender::new(64),
             next_id: Mutex::new(1000),
             address: listener.local_addr().expect("address"),
@@ -166,7 +163,7 @@ impl placement_server::Placement for Placement {
     ) -> Result<Response<OverviewResponse>, Status> {
         Ok(Response::new(OverviewResponse {
             header: header(),
-            cluster_version: self.0.version.load(Ordering::Relaxed),
+            cluster_version: CLUSTER_VERSION_MAX,
             ..OverviewResponse::default()
         }))
     }
@@ -344,7 +341,7 @@ impl Pd for Placement {
             header: header(),
             wanted_replicas: 1,
             interval_ms: 100,
-            version: self.0.version.load(Ordering::Relaxed),
+            version: CLUSTER_VERSION_MAX,
             time_ms: self.0.time_ms.load(Ordering::Relaxed),
             load_splits: self.0.known.borrow().load_splits.clone(),
             ..pdpb::StoreHeartbeatResponse::default()
