@@ -87,7 +87,9 @@ impl MetadataFiles {
     /// Reads a file with a hexadecimal message. A missing file gives the default message.
     pub fn read_message<M: Message + Default>(&self, name: &'static str) -> Result<M, FileError> {
         let text = self.read(name)?.unwrap_or_default();
-        let message = from_hex(&text).and_then(|bytes| M::decode(&bytes[..]).ok());
+        let message = hex::decode(text)
+            .ok()
+            .and_then(|bytes| M::decode(&bytes[..]).ok());
         message.ok_or_else(|| FileError::Damaged(self.dir.join(name)))
     }
 
@@ -107,7 +109,7 @@ impl MetadataFiles {
 
     /// Replaces a file with a hexadecimal message.
     pub fn write_message(&self, name: &'static str, message: &impl Message) -> io::Result<()> {
-        self.write(name, &to_hex(&message.encode_to_vec()))
+        self.write(name, &hex::encode(message.encode_to_vec()))
     }
 
     /// Replaces a file, unless it is known to hold these bytes.
@@ -176,18 +178,6 @@ pub fn lost_part(cause: &dyn Display) -> Failure {
         "{cause}; mount the right volume, or else move the whole data directory away, and this \
          process joins with an empty one"
     ))
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|it| char::from_digit(it.into(), 16))
-        .collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 fn closed_error() -> io::Error {
