@@ -75,7 +75,7 @@ impl SpaceHistory {
 
 impl StoreView {
     /// Returns the bytes of new replicas that fit. It is negative if the store lacks the margin already, and
-    /// unlimited for a store of an older release.
+    /// unlimited for a store that has not reported its disk.
     pub(crate) fn room(&self, purpose: Purpose) -> i64 {
         let Some((free, capacity, reserve)) = self.space_for(purpose) else {
             return i64::MAX;

@@ -97,7 +97,7 @@ pub struct StoreStats {
     pub available_bytes: u64,
     /// The size of the store's data in bytes.
     pub used_bytes: u64,
-    /// The parts of its disk use. Older releases report none.
+    /// The parts of its disk use. `None` before its first heartbeat.
     pub space: Option<SpaceStats>,
     /// The number of its replicas.
     pub regions: u32,
@@ -114,7 +114,7 @@ pub struct StoreStats {
     pub maintenance_failure: String,
     /// The reason a background task on a region keeps failing. Empty if none does.
     pub task_failure: String,
-    /// The store's damage and its searches for damage. Older releases report none.
+    /// The store's damage and its searches for damage. `None` before its first heartbeat.
     pub integrity: Option<IntegrityStats>,
     /// Whether the store is shutting down gracefully. It then gets no leaders or peers.
     pub is_stopping: bool,

@@ -20,7 +20,7 @@ pub struct Manifest {
     /// Negative if it was ahead.
     #[prost(sint64, tag = "6")]
     pub clock_lag_ms: i64,
-    /// Users and settings, unless they were left out. Older releases skip it, and restore the keys.
+    /// Users and settings, unless they were left out.
     #[prost(message, optional, tag = "16")]
     pub configuration: ::core::option::Option<super::placement::Configuration>,
     /// The id of the key that encrypts the stored manifest; 0: none. A reader sets it.
@@ -127,7 +127,7 @@ pub struct StartRequest {
     /// Reads the raw keys of each region at its own time, and pauses no writes.
     #[prost(bool, tag = "18")]
     pub is_per_region: bool,
-    /// Leave out parts of `Manifest.configuration`. Below cluster version 7, a backup has neither.
+    /// Leave out parts of `Manifest.configuration`.
     #[prost(bool, tag = "19")]
     pub without_users: bool,
     #[prost(bool, tag = "20")]
@@ -477,7 +477,7 @@ impl Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Likeness {
-    /// The key is absent. Below cluster version 7, it may also hold exactly some leading chunks.
+    /// The key is absent.
     Missing = 0,
     Matching = 1,
     Different = 2,

@@ -22,7 +22,7 @@ pub struct Vitals {
     pub open_files: u64,
     #[prost(uint64, tag = "6")]
     pub open_files_max: u64,
-    /// Processor time since startup. An older release omits it.
+    /// Processor time since startup.
     #[prost(uint64, optional, tag = "7")]
     pub cpu_us: ::core::option::Option<u64>,
     #[prost(uint64, tag = "8")]
@@ -30,7 +30,7 @@ pub struct Vitals {
     /// The data directory, if the process has certificates and every account of its host can enter it.
     #[prost(string, tag = "9")]
     pub open_data_dir: ::prost::alloc::string::String,
-    /// The resources that the process can run out of. An older release omits them.
+    /// The resources that the process can run out of. Release 0.1.5 omits them.
     #[prost(message, repeated, tag = "10")]
     pub resources: ::prost::alloc::vec::Vec<ResourceUse>,
 }

@@ -210,8 +210,6 @@ pub mod ending {
         HistoryGone = 0,
         /// The caller may not read the whole range.
         Denied = 1,
-        /// The cluster version is too low.
-        NotUpgraded = 2,
         /// The setting `watch_keep_ms` is 0.
         Disabled = 3,
         /// The cluster is a standby, or has handed over to one.
@@ -226,7 +224,6 @@ pub mod ending {
             match self {
                 Self::HistoryGone => "HISTORY_GONE",
                 Self::Denied => "DENIED",
-                Self::NotUpgraded => "NOT_UPGRADED",
                 Self::Disabled => "DISABLED",
                 Self::Closed => "CLOSED",
             }
@@ -236,7 +233,6 @@ pub mod ending {
             match value {
                 "HISTORY_GONE" => Some(Self::HistoryGone),
                 "DENIED" => Some(Self::Denied),
-                "NOT_UPGRADED" => Some(Self::NotUpgraded),
                 "DISABLED" => Some(Self::Disabled),
                 "CLOSED" => Some(Self::Closed),
                 _ => None,

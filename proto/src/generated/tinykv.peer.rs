@@ -105,7 +105,7 @@ pub struct SupportPromise {
     #[prost(message, optional, tag = "3")]
     pub request: ::core::option::Option<SupportRequest>,
 }
-/// A question for the commit indexes of groups, or its answer. Sent from cluster version 7.
+/// A question for the commit indexes of groups, or its answer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadMessage {
     /// Identifies the process start of the store that asks.

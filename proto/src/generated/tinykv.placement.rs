@@ -700,7 +700,7 @@ pub struct OverviewResponse {
     /// The reason why no store has room for replicas that regions lack; empty if there is none.
     #[prost(string, tag = "26")]
     pub repair_obstacle: ::prost::alloc::string::String,
-    /// The regions by health. An older release omits it.
+    /// The regions by health.
     #[prost(message, optional, tag = "21")]
     pub health: ::core::option::Option<HealthCounts>,
     /// Absent if the cluster neither writes nor follows an archive.
@@ -892,7 +892,7 @@ pub struct StoreStatus {
     /// The approximate bytes of committed log that its replicas lack.
     #[prost(uint64, tag = "23")]
     pub lag_bytes: u64,
-    /// Its damage and its searches for damage, unless it is silent or of an older release.
+    /// Its damage and its searches for damage, unless it is silent.
     #[prost(message, optional, tag = "24")]
     pub integrity: ::core::option::Option<super::super::pdpb::IntegrityStats>,
     /// The regions whose replica on this store is damaged.
@@ -907,7 +907,7 @@ pub struct StoreStatus {
     /// Number of its regions that have no majority.
     #[prost(uint64, tag = "28")]
     pub regions_without_majority: u64,
-    /// The parts of its disk use, unless it is of an older release.
+    /// The parts of its disk use, once it has sent a heartbeat.
     #[prost(message, optional, tag = "29")]
     pub space: ::core::option::Option<super::super::pdpb::SpaceStats>,
     /// The reason its drain cannot finish; empty if there is none.
@@ -965,7 +965,7 @@ pub struct RegionStatus {
     /// Whether it has no majority, or only damaged replicas.
     #[prost(bool, tag = "12")]
     pub is_unavailable: bool,
-    /// `healthy`, `degraded` or `unavailable`. An older release omits it.
+    /// `healthy`, `degraded` or `unavailable`.
     #[prost(string, tag = "13")]
     pub state: ::prost::alloc::string::String,
     /// The reason why it is not healthy.

@@ -13,7 +13,6 @@ pub struct GenerationRequest {}
 pub struct GenerationResponse {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
-    /// Older releases send none.
     #[prost(message, optional, tag = "2")]
     pub state_mark: ::core::option::Option<super::super::pdpb::StateMark>,
 }

@@ -100,7 +100,7 @@ pub struct RawTransactRequest {
     /// The keys include their keyspace prefixes.
     #[prost(bool, tag = "3")]
     pub has_keyspaces: bool,
-    /// Expected values match whatever their expiries. This has no effect below cluster version 9.
+    /// Expected values match whatever their expiries.
     #[prost(bool, tag = "4")]
     pub ignores_expiries: bool,
 }
@@ -337,7 +337,7 @@ pub struct RawCountResponse {
     /// If not empty, only keys below this one were counted, and counting resumes here.
     #[prost(bytes = "bytes", tag = "4")]
     pub resume_key: ::prost::bytes::Bytes,
-    /// The counted keys that have an expiry. Older releases send none.
+    /// The counted keys that have an expiry.
     #[prost(uint64, optional, tag = "10")]
     pub expiring: ::core::option::Option<u64>,
     /// The sum of their remaining times to live, in milliseconds. It saturates.
@@ -1664,7 +1664,7 @@ pub mod bus_client {
             req.extensions_mut().insert(GrpcMethod::new("tinykv.store.Bus", "Link"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Asks a store which stores it would name to Redis clients. From cluster version 7.
+        /// Asks a store which stores it would name to Redis clients.
         pub async fn probe(
             &mut self,
             request: impl tonic::IntoRequest<super::ProbeRequest>,
@@ -1697,7 +1697,7 @@ pub mod bus_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Asks a store which stores it would name to Redis clients. From cluster version 7.
+        /// Asks a store which stores it would name to Redis clients.
         async fn probe(
             &self,
             request: tonic::Request<super::ProbeRequest>,
