@@ -64,14 +64,14 @@ impl Calls {
         &self,
         target: &Target,
         operation: &Operation,
-        is_disk_full: bool,
+        is_disk_low: bool,
     ) -> Result<Option<Copies>, RegionError> {
         let full_follower = self.full_follower(target.region);
-        if (is_disk_full || full_follower.is_some()) && adds_data(operation) {
+        if (is_disk_low || full_follower.is_some()) && adds_data(operation) {
             return Err(self.no_space(target));
         }
         let lsm = self.shared.platform.lsm();
-        if is_disk_full && fills_memtables(operation) && lsm.waiting_portions() > 0 {
+        if is_disk_low && fills_memtables(operation) && lsm.waiting_portions() > 0 {
             return Err(NOT_FREED_YET);
         }
         let Operation::Percolator(command) = operation else {
@@ -91,7 +91,7 @@ impl Calls {
         // Locks free nothing before their commit, so they must leave room for the rewrite of one table.
         // The copies of a large command must leave as much as they take.
         if matches!(command, Percolator::Prewrite(_)) {
-            let is_cramped = is_disk_full && !lsm.has_room_for_rewrite()
+            let is_cramped = is_disk_low && !lsm.has_room_for_rewrite()
                 || self
                     .needed_follower(target.region, |it| &it.cramped)
                     .is_some();
