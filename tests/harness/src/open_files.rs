@@ -16,6 +16,8 @@ pub(crate) fn set_soft_limit(process: u32, soft: u64) -> io::Result<u64> {
     Errno::result(unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, null(), &raw mut limit) })?;
     let before = std::mem::replace(&mut limit.rlim_cur, soft);
     // SAFETY: the call only reads `limit`, which outlives it.
-    Errno::result(unsafe { libc::prlimit(process, libc::RLIMIT_NOFILE, &raw const limit, null_mut()) })?;
+    Errno::result(unsafe {
+        libc::prlimit(process, libc::RLIMIT_NOFILE, &raw const limit, null_mut())
+    })?;
     Ok(before)
 }

@@ -134,8 +134,49 @@ async fn grants_cover_declared_and_undeclared_keys_and_waiting_clients() {
     let answers = exchange(&anonymous, address, "hlen a/h\r\nsubscribe a/c\r\nquit\r\n").await;
     assert_eq!(answers.matches("-NOAUTH").count(), 2, "{answers}");
     every_subcommand_has_a_row(&secured, address).await;
+    dry_runs_agree_with_the_tables(&secured, address).await;
     notifications_follow_grants(&secured, address).await;
     revocation_ends_waiting(&secured, address).await;
+}
+
+/// Checks `ACL DRYRUN` against both tables, which have every command and are checked against real calls.
+async fn dry_runs_agree_with_the_tables(secured: &Secured, address: &str) {
+    // A dry run sees one command in database 0, and only the keys that a script declares.
+    let needs_a_run = |row: &str| {
+        ["select 1;", "redis.call(", "fcall get 0"]
+            .iter()
+            .any(|it| row.contains(it))
+    };
+    let rows = super::redis::rows().chain(rows());
+    let rows = Vec::from_iter(rows.filter(|(_, row)| !needs_a_run(row)));
+    for (user, rank) in [
+        ("other", User),
+        ("reader", Reader),
+        ("writer", Writer),
+        ("admin", Administrator),
+    ] {
+        let mut request = String::new();
+        for (_, row) in &rows {
+            for command in row.replace("DIGEST", &"0".repeat(40)).split("; ") {
+                request += &format!("acl dryrun {user} {command}\r\n");
+            }
+            request += "ping\r\n";
+        }
+        request += "quit\r\n";
+        let answers = exchange(&secured.certificate("admin"), address, &request).await;
+        assert_eq!(
+            answers.matches("+PONG\r\n").count(),
+            rows.len(),
+            "{answers}"
+        );
+        for ((need, row), answer) in rows.iter().zip(answers.split("+PONG\r\n")) {
+            // A refusal is a text, and an error would mean that nothing was checked.
+            let has_error = answer.lines().any(|line| line.starts_with('-'));
+            assert!(!has_error, "{row} for {user}: {answer}");
+            let is_refused = answer.lines().any(|line| line != "+OK");
+            assert_eq!(is_refused, rank < *need, "{row} for {user}: {answer}");
+        }
+    }
 }
 
 /// Subcommands can need different grants. This finds them in the `HELP` of all commands.
