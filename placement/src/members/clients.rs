@@ -93,9 +93,16 @@ impl MemberClients {
     }
 
     fn url(&self, member: PeerId) -> Option<String> {
-        let known = self.group.state().read().members().get(&member).cloned();
-        let known = known.map(|record| record.url);
-        let known = known.or_else(|| self.initial.get(&member).map(InitialMember::url));
+        let state = self.group.state().read();
+        let registered = state.members().get(&member).map(|it| it.url.clone());
+        let configured = self.initial.get(&member).map(InitialMember::url);
+        // A member that has moved cannot register its address until the cluster is raised.
+        let known = if state.awaits_raise() {
+            configured.or(registered)
+        } else {
+            registered.or(configured)
+        };
+        drop(state);
         known.or_else(|| Some(self.known_members.listed_member(member)?.url))
     }
 

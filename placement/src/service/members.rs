@@ -69,7 +69,13 @@ impl Service {
             .map(|it| (it.id, member_to_proto(it.id, &it.name, it.url())))
             .collect();
         let came = state.members().values().filter(|it| !it.is_invited());
-        members.extend(came.map(|it| (it.id, member_to_proto(it.id, &it.name, it.url.clone()))));
+        for member in came {
+            // A member that has moved cannot register its address until the cluster is raised.
+            if !state.awaits_raise() || !members.contains_key(&member.id) {
+                let url = member.url.clone();
+                members.insert(member.id, member_to_proto(member.id, &member.name, url));
+            }
+        }
         members.into_values().collect()
     }
 
