@@ -74,6 +74,12 @@ impl VersionReadiness {
         self.reports.remove(&process);
     }
 
+    /// Discards the reports of all stores, so that only running ones have one again.
+    pub fn discard_store_reports(&mut self) {
+        self.reports
+            .retain(|process, _| !matches!(process, Process::Store(_)));
+    }
+
     /// Returns a store's latest report.
     pub fn store_versions(&self, store: StoreId) -> Option<SupportedVersions> {
         self.reports.get(&Process::Store(store)).copied()

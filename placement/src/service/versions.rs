@@ -11,13 +11,14 @@ use tonic::Status;
 use super::{Service, error_header};
 use crate::leadership::Leadership;
 use crate::raise::Program;
-use crate::readiness::{Process, SupportedVersions};
+use crate::readiness::{Process, SupportedVersions, VersionReadiness};
+use crate::state::State;
 
 /// The cluster version's name among the settings.
 pub(super) const VERSION_SETTING: &str = "cluster_version";
 
-/// Timeout for stores to prepare their data directories, and again to adopt the version. A live store
-/// gets the request in one heartbeat and confirms it in the next.
+/// Timeout for stores to report, to prepare their data directories, and to adopt the version. A live
+/// store gets a request in one heartbeat and confirms it in the next.
 const STEP_TIME_MAX: Duration = Duration::from_millis(2_500);
 /// Interval between checks of the stores' progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,23 +60,22 @@ impl Service {
                 ));
             }
         };
-        self.query_member_versions(leadership, 0).await;
-        let state = || self.group().state().read();
-        let unknown = {
-            let state = state();
-            leadership.readiness().why_unsupported(&state, version)
-        };
-        if let Some(why) = unknown {
+
+        // Phase 1 only asks, so that a refusal leaves the way back open.
+        if let Err(why) = self.confirm_support(leadership, version).await {
             return refused(format!(
-                "cluster_version stays {in_force}: {why}; upgrade or remove them first"
+                "cluster_version stays {in_force}: {why}; start, upgrade or remove them first"
             ));
         }
+        // Phase 2 marks the directories, so that no older program meets the entry of phase 3.
         if let Err(why) = self.prepare(leadership, version).await {
             return refused(format!(
-                "cluster_version stays {in_force} for now: {why}; try again"
+                "cluster_version stays {in_force} for now: {why}; try again, because the other \
+                 processes can no longer go back to an older release"
             ));
         }
-        let command = state().raise_command(version);
+        // Phase 3 raises the version in the log.
+        let command = self.group().state().read().raise_command(version);
         let header = self.change(header, &command).await?;
         if header.error.is_none() {
             tracing::info!("the cluster version is {version} now");
@@ -84,24 +84,44 @@ impl Service {
         Ok(header)
     }
 
+    /// Checks that every process runs now, with a program that supports the version.
+    async fn confirm_support(&self, leadership: &Leadership, version: u32) -> Result<(), String> {
+        leadership.readiness().discard_store_reports();
+        self.query_member_versions(leadership, 0).await;
+        self.await_readiness(leadership, version, VersionReadiness::why_unsupported)
+            .await
+    }
+
     /// Makes every data directory reject programs that do not support the version.
     async fn prepare(&self, leadership: &Leadership, version: u32) -> Result<(), String> {
         leadership.readiness().set_wanted(Some(version));
         self.query_member_versions(leadership, version).await;
-        let until = self.group().now() + STEP_TIME_MAX;
-        let outcome = loop {
-            let missing = {
-                let state = self.group().state().read();
-                leadership.readiness().why_unprepared(&state, version)
-            };
-            match missing {
-                None => break Ok(()),
-                Some(why) if self.group().now() >= until => break Err(why),
-                Some(_) => self.group().sleep(POLL_INTERVAL).await,
-            }
-        };
+        let outcome = self
+            .await_readiness(leadership, version, VersionReadiness::why_unprepared)
+            .await;
         leadership.readiness().set_wanted(None);
         outcome
+    }
+
+    /// Waits until `obstacle` finds none in the processes' reports, or returns the last one.
+    async fn await_readiness(
+        &self,
+        leadership: &Leadership,
+        version: u32,
+        obstacle: fn(&VersionReadiness, &State, u32) -> Option<String>,
+    ) -> Result<(), String> {
+        let until = self.group().now() + STEP_TIME_MAX;
+        loop {
+            let missing = {
+                let state = self.group().state().read();
+                obstacle(&leadership.readiness(), &state, version)
+            };
+            match missing {
+                None => return Ok(()),
+                Some(why) if self.group().now() >= until => return Err(why),
+                Some(_) => self.group().sleep(POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// Waits until the stores accept the features of a version that is in force. A store that is silent

@@ -43,14 +43,18 @@ fn a_cluster_of_the_last_release_keeps_its_version_until_it_is_raised() {
             include_str!("../../compat/metrics.txt"),
         ));
         sample.assert_equal(&cluster);
-        // The last release can still start on every directory.
+
+        // The last release can still start on every directory, also after a refused raise.
+        let raise = format!("config set cluster_version {CLUSTER_VERSION_MAX}");
+        cluster.kill(Node::Store(0)).expect("killed");
+        cluster.assert_refused(&raise, "does not answer");
+        start_at(&mut cluster, CLUSTER_VERSION_MIN);
         for node in cluster.nodes() {
             let format = IdentityFile::of(&cluster, node).format;
             assert_eq!(format, CLUSTER_VERSION_MIN, "{node:?}");
         }
 
-        let newest = CLUSTER_VERSION_MAX.to_string();
-        cluster.poll_until(&["config", "set", "cluster_version", &newest], |_| true);
+        cluster.poll_until(&Vec::from_iter(raise.split(' ')), |_| true);
         assert_whole_after_kill(&mut cluster, &sample);
     });
 }
