@@ -55,7 +55,8 @@ pub(crate) enum Program {
 pub(crate) enum Obstacle {
     /// The process runs an older release.
     Older(Process),
-    /// The process does not answer. A member must return or be removed, and a store is soon skipped.
+    /// The process does not answer. A member must return or be removed. A store is soon skipped, if
+    /// another one answers.
     Silent(Process),
 }
 
@@ -127,9 +128,16 @@ impl Raise {
         let of_stores = state
             .present_stores()
             .filter_map(|id| self.store_obstacle(id, now));
+        // While all stores are silent, they may be cut off and still run an older release.
+        let are_all_silent = state.present_stores().all(|id| self.is_silent(id, now));
+        let of_silence = state
+            .present_stores()
+            .filter(|_| are_all_silent)
+            .map(|id| Obstacle::Silent(Process::Store(id)));
         // An older release comes first, because it shows a rolling attempt.
         let obstacle = of_members
             .chain(of_stores)
+            .chain(of_silence)
             .min_by_key(|it| matches!(it, Obstacle::Silent(_)));
         self.obstacle = obstacle;
 

@@ -78,7 +78,7 @@ impl LeaderLoop {
             step = self.survey(raise, CLUSTER_VERSION_MAX).await;
         }
         match step {
-            RaiseStep::Commit => self.commit_raise(leadership).await,
+            RaiseStep::Commit => self.commit_raise(leadership, raise).await,
             RaiseStep::Wait(Obstacle::Older(Process::Member(member))) => {
                 self.hand_over_to_older(member).await;
                 Activity::Idle
@@ -148,8 +148,14 @@ impl LeaderLoop {
     }
 
     /// Phase 3 raises the version in the log. Stores adopt it at their next request.
-    async fn commit_raise(&self, leadership: &Leadership) -> Activity {
-        let command = self.group.state().read().raise_command(CLUSTER_VERSION_MAX);
+    async fn commit_raise(&self, leadership: &Leadership, raise: &Mutex<Raise>) -> Activity {
+        let command = {
+            let state = self.group.state().read();
+            for store in raise.lock().silent_stores(&state, self.group.now()) {
+                tracing::warn!("store {store} is silent, and may return only with this release");
+            }
+            state.raise_command(CLUSTER_VERSION_MAX)
+        };
         match self.group.propose(&command, Some(leadership.term)).await {
             Ok(Reply::Done) => {}
             Ok(other) => tracing::debug!("the cluster version was not raised: {other:?}"),

@@ -116,6 +116,14 @@ fn a_store_is_skipped_only_after_its_silence() {
 }
 
 #[test]
+fn the_raise_waits_for_at_least_one_store() {
+    let state = cluster(5);
+    let step = Raise::new(Duration::ZERO).next_step(&state, &members(0), SILENCE_MIN * 100);
+    let obstacle = Obstacle::Silent(Process::Store(STORES[0]));
+    assert_eq!(step, RaiseStep::Wait(obstacle));
+}
+
+#[test]
 fn a_running_old_store_prevents_the_marks_and_the_raise() {
     let state = cluster(8);
     let mut raise = with_current_stores(&state, Duration::ZERO);
