@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use serde::Serialize;
+use tinykv_process::version::{CLUSTER_VERSION_FIRST, CLUSTER_VERSION_MIN, upgrade_advice};
 use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
@@ -467,7 +468,10 @@ fn store_problems(
                 format!("silent for {} s", ms / 1000)
             });
         if is_running(status, overview, probe) {
-            let advice = if shortages::may_block_leader(overview) {
+            let version = overview.cluster_version;
+            let advice = if (CLUSTER_VERSION_FIRST..CLUSTER_VERSION_MIN).contains(&version) {
+                &upgrade_advice(version)
+            } else if shortages::may_block_leader(overview) {
                 "first end the shortage of placement's leader"
             } else {
                 "check its --placement and the network"

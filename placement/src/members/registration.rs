@@ -272,6 +272,8 @@ impl Registration {
                     return Ok(());
                 }
                 Attempt::Refused(refusal) => return Err(self.refusal_failure(&refusal)),
+                // The raise logs its own reason for the wait.
+                Attempt::Undecided(_) if self.group.state().read().awaits_raise() => {}
                 Attempt::Undecided(reason) if round == 0 => tracing::warn!(
                     "this member is not admitted yet ({reason}): start the other members, or check \
                      --initial-cluster and --data-dir"

@@ -122,6 +122,10 @@ fn a_partly_upgraded_cluster_names_both_ways_and_waits_for_all_members() {
         }
         await_reason(&cluster, &members, &["placement-3", "does not answer"]);
         await_version(&cluster, UNRAISED_VERSION);
+        let status = cluster.ctl(&["status"]).stdout;
+        let status = String::from_utf8_lossy_owned(status);
+        assert!(status.contains(ADVICE[2]), "{status}");
+        assert!(!status.contains("check its --placement"), "{status}");
         for node in cluster.nodes() {
             // The old programs can still start.
             let format = IdentityFile::of(&cluster, node).format;
