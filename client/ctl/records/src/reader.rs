@@ -32,7 +32,7 @@ const NO_LINE_END: &str = "the last line has no line end; if the file was cut of
                            incomplete and records are missing";
 
 const ZERO_BYTE: &str = "a zero byte; for UTF-16 without a byte-order mark give --encoding utf-16le or \
-                         utf-16be, or keep the bytes of a table with --encoding bytes";
+                         utf-16be, convert UTF-32 to UTF-8, or keep the bytes of a table with --encoding bytes";
 
 /// The amount of input to wait for before detecting the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,9 +129,6 @@ impl Reader {
         let source = match choices.encoding {
             Some(TextEncoding::Named(named)) if named != UTF_8 => Some(named),
             _ if is_marked && !is_bytes => Some(UTF_8),
-            None if first_line_has_zero(&raw) => {
-                return Err(Problem::fatal(1, ZERO_BYTE.to_owned()));
-            }
             // The parsers check such input themselves, so that a bad byte fails only its record.
             _ => None,
         };
@@ -139,6 +136,9 @@ impl Reader {
             Some((head, encoding, _)) => (head.into_owned().into_bytes(), encoding),
             None => (raw.clone(), UTF_8),
         };
+        if choices.encoding.is_none() && first_line_has_zero(&head) {
+            return Err(Problem::fatal(1, ZERO_BYTE.to_owned()));
+        }
         let mut text: Box<dyn Read + Send> = Box::new(Cursor::new(raw).chain(input));
         if let Some(source) = source {
             text = Box::new(Utf8Reader::new(text, source));
@@ -268,7 +268,7 @@ fn read_head(input: &mut impl Read, patience: Lookahead) -> io::Result<(Vec<u8>,
 }
 
 /// Returns whether the first line that is not empty has a zero byte. `export` writes none there. UTF-16
-/// does, and could otherwise pass for a table of binary keys.
+/// and UTF-32 do, and could otherwise pass for a table of binary keys.
 fn first_line_has_zero(head: &[u8]) -> bool {
     let mut lines = head.split(|byte| *byte == b'\n');
     lines

@@ -492,3 +492,10 @@ fn an_invalid_or_incomplete_collection_is_refused() {
         assert!(problem.contains(expected), "{file}: {problem}");
     }
 }
+
+#[test]
+fn utf32_is_refused_although_its_mark_begins_like_that_of_utf16() {
+    let characters = "\u{feff}key\tvalue".chars();
+    let file = Vec::from_iter(characters.flat_map(|it| u32::from(it).to_le_bytes()));
+    assert!(refused(&file).contains("UTF-32"));
+}
