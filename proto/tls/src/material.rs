@@ -198,11 +198,12 @@ pub fn shown_private_path(path: &Path) -> &Path {
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let bytes = read_small_file(path).map_err(|error| read_error(path, &error))?;
-    // Editors on Windows write a byte-order mark.
-    Ok(bytes
-        .strip_prefix(b"\xEF\xBB\xBF")
-        .unwrap_or(&bytes)
-        .to_vec())
+    // Editors on Windows write a byte-order mark, so a bundle of their files has one before each part.
+    let mut pem = Vec::with_capacity(bytes.len());
+    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+        pem.extend_from_slice(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(line));
+    }
+    Ok(pem)
 }
 
 /// Parses all certificates of a file, which must contain at least one.

@@ -7,7 +7,7 @@ use rcgen::{
     CertificateParams, CustomExtension, DistinguishedName, DnType, DnValue,
     ExtendedKeyUsagePurpose, KeyPair, date_time_ymd,
 };
-use tinykv_tls::{Certificate, PROCESS_UNIT, certificate_with_served_hosts, hosts};
+use tinykv_tls::{Certificate, PROCESS_UNIT, Tls, certificate_with_served_hosts, hosts};
 
 const UTF8_STRING: u8 = 0x0C;
 
@@ -93,6 +93,14 @@ fn repeated_alternative_names_give_no_name_and_no_hosts() {
         BASE64_STANDARD.encode(der)
     );
     assert_eq!(hosts(pem.as_bytes()), None);
+}
+
+#[test]
+fn a_byte_order_mark_within_a_bundle_hides_no_certificate() {
+    let pem = signed(&parameters(&[(DnType::CommonName, "authority")], &[])).pem();
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, format!("# The first file\r\n\u{FEFF}{pem}")).expect("written");
+    assert_eq!(Tls::new(file.path()).err().map(|it| it.to_string()), None);
 }
 
 #[test]
