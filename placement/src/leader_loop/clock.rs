@@ -17,8 +17,8 @@ impl LeaderLoop {
             let members = self.member_clients.all_ids().into_iter();
             let asked = members.map(|member| self.member_clients.greet(member));
             let answers = futures::future::join_all(asked).await;
-            let told = answers.into_iter().flatten().map(|answer| answer.time_ms);
-            if let Some(time_ms) = told.max().filter(|time_ms| *time_ms > 0) {
+            let times = answers.into_iter().flatten().map(|answer| answer.time_ms);
+            if let Some(time_ms) = times.max().filter(|time_ms| *time_ms > 0) {
                 let now = self.group.now();
                 let time = Duration::from_millis(time_ms);
                 self.group.clock().on_leader_time(time, now);
