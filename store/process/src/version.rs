@@ -54,6 +54,9 @@ pub const CLUSTER_VERSION_MIN: u32 = 9;
 /// The version of a cluster or data directory that has not recorded one.
 pub const CLUSTER_VERSION_FIRST: u32 = 1;
 
+/// The first cluster version whose logs may raise the epoch of a recovered region.
+const RAISED_EPOCHS_FROM: u32 = 8;
+
 /// The release whose newest version is [`CLUSTER_VERSION_MIN`].
 const LAST_RELEASE: &str = "0.1.5";
 
@@ -64,6 +67,14 @@ pub struct Versions {
     pub in_force: u32,
     /// The version that a program must support to start on the directory. At least `in_force`.
     pub required: u32,
+}
+
+impl Versions {
+    /// Returns whether an offline recovery may raise a region's epoch. It writes to directories before
+    /// the automatic raise, whose old program may still have to run and rebuild a lost placement.
+    pub fn allows_raised_epochs(self) -> bool {
+        self.in_force >= RAISED_EPOCHS_FROM
+    }
 }
 
 impl Default for Versions {

@@ -27,10 +27,6 @@ use crate::decision::{Decision, RegionPlan, ReplicaView, decide};
 use crate::overlay::Overlay;
 use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
 
-/// The first cluster version whose logs may raise the epoch of a recovered region. A recovery reads
-/// directories before any raise, so it meets all versions.
-const RAISED_EPOCHS_FROM: u32 = 8;
-
 /// A recovery plan for the directories of some stopped stores.
 #[derive(Debug)]
 pub struct Recovery {
@@ -142,7 +138,7 @@ impl Recovery {
             with_quorum: 0,
         };
         let mut records = stores.iter().filter_map(|it| it.record.as_ref());
-        let may_raise_epoch = records.any(|it| it.versions().in_force >= RAISED_EPOCHS_FROM);
+        let may_raise_epoch = records.any(|it| it.versions().allows_raised_epochs());
         for (group, found) in regions {
             let (stores, views): (Vec<&StoppedStore>, Vec<ReplicaView>) = found.into_iter().unzip();
             match decide(&views, &recovery.known, may_raise_epoch) {
