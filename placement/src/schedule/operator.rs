@@ -208,9 +208,9 @@ impl Operator {
         Some(now.saturating_sub(self.progressed_at)).filter(|it| *it >= STUCK_AFTER)
     }
 
-    /// Returns the reason why an awaited learner will not catch up: its store is draining or
-    /// unreachable. An unreachable store cancels only automatic operators, and only if another
-    /// store could take the peer.
+    /// Returns the reason why an awaited learner will not catch up: its store is draining, full or
+    /// unreachable. The last two cancel only automatic operators: a full store if the region does not
+    /// need the peer, and an unreachable one if another store could take it.
     fn why_learner_stuck(
         &self,
         step: &Step,
@@ -218,20 +218,24 @@ impl Operator {
         region: &RegionView,
     ) -> Option<CancelCause> {
         let store = step.learner_store()?;
-        let life = cluster
-            .view
-            .stores
-            .get(&store)
-            .map(|known| known.record.life);
-        if life != Some(StoreLifecycle::Serving) {
+        let known = cluster.view.stores.get(&store);
+        let Some(known) = known.filter(|it| it.record.life == StoreLifecycle::Serving) else {
             return Some(CancelCause::StoreDraining { store });
+        };
+        if self.reason.rule == Rule::Manual {
+            return None;
+        }
+
+        // A disk may be full for a moment, while a compaction runs.
+        let has_waited = cluster.now.saturating_sub(self.step_began_at) >= STUCK_AFTER;
+        if known.stats.is_busy && has_waited && self.had_all_voters {
+            return Some(CancelCause::StoreFull { store });
         }
         let from = region.leader?.store;
-        let is_stuck = self.reason.rule != Rule::Manual
-            && cluster
-                .view
-                .reachability
-                .is_link_down(from, store, cluster.now)
+        let is_stuck = cluster
+            .view
+            .reachability
+            .is_link_down(from, store, cluster.now)
             && replicas::has_alternative(cluster, region, store);
         is_stuck.then_some(CancelCause::StoreUnreachable { store, from })
     }

@@ -116,6 +116,12 @@ pub enum CancelCause {
         /// The draining store.
         store: StoreId,
     },
+    /// The store's disk has filled since the decision, so it refuses the new peer's snapshot.
+    #[error("store {store} has no space for the new peer")]
+    StoreFull {
+        /// The store of the new peer.
+        store: StoreId,
+    },
     /// The new peer cannot catch up on its store, and another store can take it.
     #[error("store {from}, which leads the region, cannot reach store {store}")]
     StoreUnreachable {

@@ -1,4 +1,4 @@
-//! Stores that placement hears and other stores do not reach.
+//! Stores that placement hears, but on which a new replica cannot be built.
 
 use super::*;
 use crate::view::UnreachableReport;
@@ -98,6 +98,27 @@ fn a_store_on_which_an_operator_got_stuck_is_chosen_last() {
         ["1: add on 2 (missing-replica)"],
         "better than none"
     );
+}
+
+#[test]
+fn a_move_to_a_store_that_has_filled_is_cancelled_unless_the_region_needs_it() {
+    let mut world = World::new(3, 2);
+    world.region(1, &[1]);
+    world.admit();
+    world.stats(2, |stats| stats.is_busy = true);
+    let begun = world.view.operators.take(GroupId(1)).expect("under way");
+    let cancelled = order::Progress::Ended(OperatorOutcome::Cancelled(CancelCause::StoreFull {
+        store: StoreId(2),
+    }));
+    for (had_all_voters, waited_s, is_cancelled) in
+        [(true, 14, false), (true, 15, true), (false, 15, false)]
+    {
+        let mut operator = begun.clone();
+        operator.had_all_voters = had_all_voters;
+        let now = NOW + Duration::from_secs(waited_s);
+        let progress = operator.advance(&world.view, &world.settings, now);
+        assert_eq!(progress == cancelled, is_cancelled, "{progress:?}");
+    }
 }
 
 #[test]
