@@ -116,13 +116,24 @@ fn check_history(history: &[Operation], global: &Global) -> Result<(), Failure> 
 }
 
 impl Workload {
+    /// Returns whether a caller begins another operation. A cluster that is slow but working gets the
+    /// time for a verdict.
+    fn continues_after(&self, last: Option<&Operation>) -> bool {
+        let begun = self.operations.get();
+        if self.began.elapsed() < self.duration {
+            begun < OPERATIONS_MAX
+        } else {
+            begun < SUCCEEDED_MIN as u64 && last.is_none_or(Operation::succeeded)
+        }
+    }
+
     async fn run_caller(&self, caller: u64, client: RawClient) -> Vec<Operation> {
         let (mut history, mut random) = (Vec::new(), SmallRng::seed_from_u64(caller));
         let (now, mut seen) = (
             || self.began.elapsed().as_nanos() as u64,
             [const { None }; REGISTERS as usize],
         );
-        while self.began.elapsed() < self.duration && self.operations.get() < OPERATIONS_MAX {
+        while self.continues_after(history.last()) {
             let (number, register) = (
                 self.operations.replace(self.operations.get() + 1),
                 random.random_range(0..REGISTERS),
