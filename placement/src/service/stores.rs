@@ -299,12 +299,14 @@ impl Service {
     /// Records the time that a store has kept. A member that has just started may not know the time
     /// itself.
     fn on_store_time(&self, store: StoreId, message: &pdpb::StoreHeartbeatRequest) {
-        let told = (message.time_ms > 0).then(|| Duration::from_millis(message.time_ms));
+        let reported = (message.time_ms > 0).then(|| Duration::from_millis(message.time_ms));
         let group = self.group();
         let (wall, now) = (group.wall_clock(), group.now());
         let state = group.state().read();
         let present = state.present_stores();
-        group.clock().on_store_time(store, told, present, wall, now);
+        group
+            .clock()
+            .on_store_time(store, reported, present, wall, now);
     }
 
     pub(super) async fn find_store(

@@ -106,7 +106,7 @@ fn a_move_to_a_store_that_has_filled_is_cancelled_unless_the_region_needs_it() {
     world.region(1, &[1]);
     world.admit();
     world.stats(2, |stats| stats.is_busy = true);
-    let begun = world.view.operators.take(GroupId(1)).expect("under way");
+    let begun = world.view.operators.take(GroupId(1)).expect("it runs");
     let cancelled = order::Progress::Ended(OperatorOutcome::Cancelled(CancelCause::StoreFull {
         store: StoreId(2),
     }));

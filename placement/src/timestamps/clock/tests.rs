@@ -88,12 +88,12 @@ fn the_time_of_a_running_store_overrides_the_wall_clock() {
     for wall in [TODAY + 8 * HOUR, TODAY - 8 * HOUR] {
         let mut clock = undecided(wall);
         clock.on_store_time(StoreId(1), None, stores(), wall, 2 * SECOND);
-        let told = TODAY + 30 * SECOND;
-        clock.on_store_time(StoreId(2), Some(told), stores(), wall, 2 * SECOND);
-        assert_eq!(clock.at(2 * SECOND), Some(told));
+        let reported = TODAY + 30 * SECOND;
+        clock.on_store_time(StoreId(2), Some(reported), stores(), wall, 2 * SECOND);
+        assert_eq!(clock.at(2 * SECOND), Some(reported));
         // Only the first one counts.
         clock.on_store_time(StoreId(1), Some(TODAY), stores(), wall, 2 * SECOND);
-        assert_eq!(clock.at(3 * SECOND), Some(told + SECOND));
+        assert_eq!(clock.at(3 * SECOND), Some(reported + SECOND));
     }
 }
 
