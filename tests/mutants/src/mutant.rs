@@ -492,6 +492,54 @@ pub enum Mutant {
     StopDropsLastWrites,
     /// The options that `archive start` is not given return to their defaults.
     OptionsReset,
+    /// A leader reads in its lease although `lease-reads` is off.
+    LeaseTrusted,
+    /// Placement's leader serves timestamps in its lease although `lease-reads` is off.
+    PlacementLeaseTrusted,
+    /// A call to placement shares a confirmation that began before the call arrived.
+    PlacementConfirmedEarlier,
+    /// A leader's answer confirms a read without the terms of a majority.
+    ReadWithoutMajority,
+    /// A voter with a lower term than the leader's counts toward a read's majority.
+    OlderTermCounted,
+    /// A store's answer counts for its voter although it comes from another peer.
+    OtherPeerCounted,
+    /// A follower counts a read's majority among its own voters, although the leader has newer ones.
+    OldVotersCounted,
+    /// The leader of a region that is frozen for a merge confirms reads.
+    FrozenRegionConfirms,
+    /// An MVCC read that was registered as at a leader accepts another leader's confirmation.
+    OtherLeaderConfirms,
+    /// A turn that proposes no entry replies without a confirmation.
+    TurnUnconfirmed,
+    /// `MSET` writes each region by itself.
+    SetManyByRegion,
+    /// `DEL` and `UNLINK` remove the keys of each region by themselves.
+    RemovalByRegion,
+    /// A Redis read of several regions is not validated.
+    ReadsUnvalidated,
+    /// `get_many` does not validate its reads of several regions.
+    GetManyUnvalidated,
+    /// A connection runs its commands on different regions side by side.
+    PipelineUnordered,
+    /// A coordinator does not validate the reads between a batch's writes.
+    BatchReadsUnvalidated,
+    /// `EXEC` compares only the digests of the watched keys.
+    WatchComparesValues,
+    /// A turn validates a watched key although an entry in flight may write it.
+    WatchIgnoresEntryInFlight,
+    /// `EXEC` overlooks a write by an earlier unit of its turn or transaction.
+    WatchIgnoresEarlierUnit,
+    /// A validation accepts a key that is locked.
+    StampIgnoresLock,
+    /// A validation accepts a key that has expired since its read.
+    StampIgnoresExpiry,
+    /// A validation accepts a missing key although the tree has dropped newer deletes.
+    StampIgnoresDroppedDelete,
+    /// A validation accepts a stamp of another store, or of an earlier start.
+    StampSurvivesRestart,
+    /// A refused transaction releases its keys, and locks them again under the same record.
+    RecordReused,
 }
 
 impl Mutant {
@@ -723,6 +771,30 @@ impl Mutant {
         Mutant::DistantCutAccepted,
         Mutant::StopDropsLastWrites,
         Mutant::OptionsReset,
+        Mutant::LeaseTrusted,
+        Mutant::PlacementLeaseTrusted,
+        Mutant::PlacementConfirmedEarlier,
+        Mutant::ReadWithoutMajority,
+        Mutant::OlderTermCounted,
+        Mutant::OtherPeerCounted,
+        Mutant::OldVotersCounted,
+        Mutant::FrozenRegionConfirms,
+        Mutant::OtherLeaderConfirms,
+        Mutant::TurnUnconfirmed,
+        Mutant::SetManyByRegion,
+        Mutant::RemovalByRegion,
+        Mutant::ReadsUnvalidated,
+        Mutant::GetManyUnvalidated,
+        Mutant::PipelineUnordered,
+        Mutant::BatchReadsUnvalidated,
+        Mutant::WatchComparesValues,
+        Mutant::WatchIgnoresEntryInFlight,
+        Mutant::WatchIgnoresEarlierUnit,
+        Mutant::StampIgnoresLock,
+        Mutant::StampIgnoresExpiry,
+        Mutant::StampIgnoresDroppedDelete,
+        Mutant::StampSurvivesRestart,
+        Mutant::RecordReused,
     ];
 
     /// Returns the mutant with this name, ignoring case.
