@@ -36,12 +36,16 @@ mod bounds;
 mod database;
 mod edges;
 pub mod engine;
+mod key_set;
 mod limits;
 mod text;
 
 pub use bounds::{Bounds, KeyView, OwnedBounds, prefix_end};
 pub use database::Database;
 pub use edges::{bootstrap_edges, bootstrap_regions, is_bootstrap_edge};
-pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
+pub use key_set::KeySet;
+pub use limits::{
+    KEY_BYTES_MAX, LimitError, SPLIT_KEYS_MAX, VALUE_BYTES_MAX, check_key, check_value,
+};
 pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};
 pub use text::escaped;

@@ -9,6 +9,9 @@ pub const KEY_BYTES_MAX: usize = 64 << 10;
 /// Maximum length of a value in bytes.
 pub const VALUE_BYTES_MAX: usize = 8 << 20;
 
+/// Maximum number of keys in one split of a region. A region's leader executes that many at once.
+pub const SPLIT_KEYS_MAX: usize = 64;
+
 /// A key or value that violates the size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LimitError {

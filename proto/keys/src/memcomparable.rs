@@ -41,6 +41,21 @@ pub fn encode_into(key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&last_group(last));
 }
 
+/// Returns the bytes with which the encodings of all keys with this prefix begin.
+pub fn encode_prefix(prefix: &[u8]) -> Vec<u8> {
+    Vec::from_iter(prefix.chunks(GROUP_BYTES)).join(&FULL_MARKER)
+}
+
+/// Returns the key of a boundary that was made for encoded keys: a whole encoding, or a result of
+/// [`encode_prefix`] that differs from its prefix. A raw key can have the same form.
+pub fn decode_bound(boundary: &[u8]) -> Option<Vec<u8>> {
+    decode(boundary).or_else(|| {
+        let groups = boundary.chunks(ENCODED_GROUP_BYTES);
+        let key = Vec::from_iter(groups.flat_map(|it| it.iter().take(GROUP_BYTES)).copied());
+        (key.len() > GROUP_BYTES && encode_prefix(&key) == boundary).then_some(key)
+    })
+}
+
 /// Compares the encoding of `key` with `bytes`, stopping at the first group that differs.
 pub fn compare(key: &[u8], mut bytes: &[u8]) -> Ordering {
     let (groups, last) = key.as_chunks::<GROUP_BYTES>();

@@ -3,7 +3,9 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tinykv_keys::engine::{self, Kind};
-use tinykv_keys::{Bounds, Database, KeyView, OwnedBounds, RoutingKey, memcomparable};
+use tinykv_keys::{
+    Bounds, Database, KeySet, KeyView, KeyspaceMode, OwnedBounds, RoutingKey, memcomparable,
+};
 
 /// Bytes that meet each other often: few values, those that markers and padding are made of.
 fn dense_bytes() -> impl Strategy<Value = Vec<u8>> + Clone {
@@ -341,4 +343,51 @@ fn key_view() -> impl Strategy<Value = KeyView> {
         Just(KeyView::Encoded),
         Just(KeyView::Raw)
     ]
+}
+
+fn key_set() -> impl Strategy<Value = KeySet> {
+    let in_keyspace = |mode| Just(KeySet::in_keyspace(mode, 0).expect("a small id"));
+    prop_oneof![
+        Just(KeySet::RAW),
+        Just(KeySet::TRANSACTIONAL),
+        in_keyspace(KeyspaceMode::Raw),
+        in_keyspace(KeyspaceMode::Transactional),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_cut_divides_a_set_at_its_key(set in key_set(), key in dense_bytes(), other in dense_bytes()) {
+        prop_assume!(set != KeySet::RAW || !memcomparable::is_encoding(&key));
+        let cut = set.cut_before(&key);
+        let right = Bounds::new(cut.as_bytes(), &[]);
+        prop_assert!(set.begins_at(cut.as_bytes(), &key));
+        prop_assert!(set.contains(&right, &key));
+        prop_assert_eq!(set.contains(&right, &other), other >= key);
+        prop_assert_eq!(set.keys_in(&right).map(|it| it.start), Some(key));
+    }
+
+    #[test]
+    fn all_views_of_a_set_agree_on_the_region_of_a_key(
+        set in key_set(),
+        mut region in bounds(),
+        key in point(),
+    ) {
+        for bound in [&mut region.start, &mut region.end] {
+            if !bound.is_empty() {
+                *bound = set.prefixed(bound);
+            }
+        }
+        let (region, holds) = (region.as_bounds(), set.contains(&region.as_bounds(), &key));
+        let keys = set.keys_in(&region);
+        prop_assert_eq!(keys.is_some_and(|it| it.as_bounds().contains(&key)), holds);
+        prop_assert!(!holds || set.surroundings(&key, &key).as_bounds().overlaps(&region));
+    }
+
+    #[test]
+    fn the_cut_of_a_long_encoded_key_shows_that_key(key in dense_bytes()) {
+        let cut = KeySet::TRANSACTIONAL.cut_before(&key);
+        let shown = memcomparable::decode_bound(cut.as_bytes());
+        prop_assert_eq!(shown.unwrap_or(cut.into_bytes()), key);
+    }
 }
