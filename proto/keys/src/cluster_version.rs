@@ -13,3 +13,6 @@ pub const REMOVED_USERS_FROM: u32 = 10;
 /// Placement's commands see the default of the label `host`. An older member would accept or refuse
 /// other rules and drains than the rest of its group.
 pub const DEFAULT_HOST_FROM: u32 = 10;
+
+/// Pins, which keep manual splits, moves and leader transfers in place.
+pub const PINS_FROM: u32 = 10;

@@ -95,6 +95,7 @@ static METHODS: &[Method] = &[
     Method { path: "/tinykv.placement.Placement/LabelStore", streams_requests: false, request: crate::generated::tinykv::placement::LabelStoreRequest::SHAPE },
     Method { path: "/tinykv.placement.Placement/ListOperators", streams_requests: false, request: crate::generated::tinykv::placement::ListOperatorsRequest::SHAPE },
     Method { path: "/tinykv.placement.Placement/Overview", streams_requests: false, request: crate::generated::tinykv::placement::OverviewRequest::SHAPE },
+    Method { path: "/tinykv.placement.Placement/Pins", streams_requests: false, request: crate::generated::tinykv::placement::PinsRequest::SHAPE },
     Method { path: "/tinykv.placement.Placement/RemoveTombstones", streams_requests: false, request: crate::generated::tinykv::placement::RemoveTombstonesRequest::SHAPE },
     Method { path: "/tinykv.placement.Placement/ReportLockWaits", streams_requests: false, request: crate::generated::tinykv::placement::ReportLockWaitsRequest::SHAPE },
     Method { path: "/tinykv.placement.Placement/RestoreConfiguration", streams_requests: false, request: crate::generated::tinykv::placement::RestoreConfigurationRequest::SHAPE },
@@ -1506,6 +1507,7 @@ impl Shaped for crate::generated::tinykv::placement::AddOperatorRequest {
         Field::single(7, "remove_peer", Kind::Message(crate::generated::tinykv::placement::RemovePeerFrom::SHAPE)),
         Field::single(8, "move_peer", Kind::Message(crate::generated::tinykv::placement::MovePeer::SHAPE)),
         Field::single(9, "merge", Kind::Message(crate::generated::tinykv::placement::MergeInto::SHAPE)),
+        Field::single(10, "pin", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::placement::AddPeerOn {
@@ -1720,6 +1722,16 @@ impl Shaped for crate::generated::tinykv::placement::OverviewRequest {
         Field::single(3, "start_key", Kind::Bytes),
         Field::single(4, "limit", Kind::Varint),
         Field::single(5, "with_losses", Kind::Varint),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::placement::PinsRequest {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "header", Kind::Message(crate::generated::pdpb::RequestHeader::SHAPE)),
+        Field::repeated(2, "pin", Kind::Bytes),
+        Field::repeated(3, "release", Kind::Bytes),
+        Field::single(4, "start_key", Kind::Bytes),
+        Field::single(5, "end_key", Kind::Bytes),
+        Field::single(6, "limit", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::placement::PlacementRule {

@@ -113,14 +113,16 @@ pub struct ScatterRequest {
     /// The standard `pdpb` header.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
-    /// The regions to scatter; empty means all regions.
+    /// The regions to scatter; empty means all regions. Several regions are spread among themselves. A
+    /// single region is spread together with those that were named singly before it.
     #[prost(uint64, repeated, tag = "2")]
     pub region_ids: ::prost::alloc::vec::Vec<u64>,
     /// Whether to start scattering. If false, the request only reports the progress.
     #[prost(bool, tag = "3")]
     pub begin: bool,
 }
-/// The scatter's progress, unless the header holds an error (REGION_NOT_FOUND: nothing was started).
+/// The scatter's progress, unless the header holds an error (REGION_NOT_FOUND; DUPLICATED_ENTRY:
+/// too many scatters are running; in both cases nothing was started).
 /// A new placement leader does not resume the scatter; completed moves remain.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScatterResponse {
@@ -139,6 +141,9 @@ pub struct ScatterResponse {
     /// Time for which the responding member has led placement, in milliseconds.
     #[prost(uint64, tag = "5")]
     pub known_for_ms: u64,
+    /// The reason why the scatter has ended although the regions are not spread; empty otherwise.
+    #[prost(string, tag = "6")]
+    pub failure: ::prost::alloc::string::String,
 }
 /// Reads a store's labels, and optionally sets some.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -196,6 +201,67 @@ pub struct KeepPrefixResponse {
     /// In order.
     #[prost(message, repeated, tag = "2")]
     pub prefixes: ::prost::alloc::vec::Vec<KeptPrefix>,
+}
+/// Changes and lists pins. One request changes at most 1,000 bounds, of 1 MiB in all.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinsRequest {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    /// The routing keys to pin as bounds. A pin that exists already keeps its stores.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub pin: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The routing keys whose pins are released, with their stores. A key without a pin is skipped.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub release: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The first routing key of the range to list.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// The exclusive end of that range; empty if unbounded.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// Maximum number of pins to list; 0 lists none. A response has at most 1,000 pins and about 1 MiB.
+    #[prost(uint32, tag = "6")]
+    pub limit: u32,
+}
+/// The pins after the change, unless the header holds an error (INVALID_VALUE: nothing changed;
+/// DUPLICATED_ENTRY: the bounds are pinned, but a merge that began earlier may still remove one).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PinsResponse {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    /// The pins of the range, in key order.
+    #[prost(message, repeated, tag = "2")]
+    pub pins: ::prost::alloc::vec::Vec<PinStatus>,
+    /// Whether the range has further pins.
+    #[prost(bool, tag = "3")]
+    pub has_more: bool,
+    /// Number of pins that this request has released.
+    #[prost(uint32, tag = "4")]
+    pub released: u32,
+    /// Whether the cluster version allows pins. If not, nothing was pinned.
+    #[prost(bool, tag = "5")]
+    pub is_supported: bool,
+}
+/// A bound that no automatic merge removes, and the stores of the region that begins there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinStatus {
+    /// The bound, as a routing key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The stores whose replicas balancing leaves in place.
+    #[prost(uint64, repeated, tag = "2")]
+    pub store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The store that leads if it can; 0 if none is pinned.
+    #[prost(uint64, tag = "3")]
+    pub leader_store_id: u64,
+    /// The region that begins at the bound; 0 if none does.
+    #[prost(uint64, tag = "4")]
+    pub region_id: u64,
+    /// A clause that describes how the region differs from the pin; empty if the pin is met.
+    #[prost(string, tag = "5")]
+    pub difference: ::prost::alloc::string::String,
 }
 /// Removes the records of stores that have left.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -477,6 +543,10 @@ pub struct AddOperatorRequest {
     /// A routing key in the region. Used if `region_id` is 0.
     #[prost(bytes = "bytes", tag = "3")]
     pub key: ::prost::bytes::Bytes,
+    /// Pins the keys of a split, or the named target of a move or a leader transfer. Even if false, the
+    /// action releases those parts of pins that it contradicts.
+    #[prost(bool, tag = "10")]
+    pub pin: bool,
     /// The operator's action.
     #[prost(oneof = "add_operator_request::Action", tags = "4, 5, 6, 7, 8, 9")]
     pub action: ::core::option::Option<add_operator_request::Action>,
@@ -553,16 +623,19 @@ pub struct MergeInto {
     #[prost(uint64, tag = "1")]
     pub target_region_id: u64,
 }
-/// The operator has started, unless the header holds an error.
+/// The operator has started or is not needed, unless the header holds an error.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddOperatorResponse {
     /// The `pdpb` header. Errors: REGION_NOT_FOUND; INVALID_VALUE if the action does not apply to the
     /// region; DUPLICATED_ENTRY if another operator is running on it.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
-    /// The operator's initial status.
+    /// The operator's initial status; absent if the region is already as the request wants it.
     #[prost(message, optional, tag = "2")]
     pub operator: ::core::option::Option<OperatorStatus>,
+    /// Whether the goal is pinned. Never set below cluster version 10.
+    #[prost(bool, tag = "3")]
+    pub is_pinned: bool,
 }
 /// Requests a list of operators.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1329,7 +1402,8 @@ pub struct PlacementRuleStatus {
     /// Those of them that have no leader on a preferred store.
     #[prost(uint64, tag = "4")]
     pub leaders_elsewhere: u64,
-    /// The reason why the cluster's stores cannot meet the rule; empty if they can.
+    /// The reason why the cluster's stores cannot meet the rule, or the repairs that it blocks; empty if
+    /// there is neither.
     #[prost(string, tag = "5")]
     pub obstacle: ::prost::alloc::string::String,
     /// Absent until the rule's splits are done and all its regions have reported to this leader.
@@ -1796,6 +1870,13 @@ pub mod placement_client {
         > {
             crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.placement.Placement/KeepPrefix").await
         }
+        /// Lists the pins of a range, after optionally pinning or releasing some bounds.
+        pub async fn pins(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PinsRequest>,
+        ) -> std::result::Result<tonic::Response<super::PinsResponse>, tonic::Status> {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.placement.Placement/Pins").await
+        }
         /// Sets or removes a placement rule. `Overview` lists the rules.
         pub async fn change_rule(
             &mut self,
@@ -2027,6 +2108,13 @@ pub mod placement_server {
             tonic::Response<super::KeepPrefixResponse>,
             tonic::Status,
         > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Lists the pins of a range, after optionally pinning or releasing some bounds.
+        async fn pins(
+            &self,
+            request: tonic::Request<super::PinsRequest>,
+        ) -> std::result::Result<tonic::Response<super::PinsResponse>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Sets or removes a placement rule. `Overview` lists the rules.
@@ -2501,6 +2589,29 @@ pub mod placement_server {
                         }
                     }
                     crate::unary::serve(crate::unary::configured_server!(self), KeepPrefixSvc(self.inner.clone()), req)
+                }
+                "/tinykv.placement.Placement/Pins" => {
+                    #[allow(non_camel_case_types)]
+                    struct PinsSvc<T: Placement>(pub Arc<T>);
+                    impl<T: Placement> tonic::server::UnaryService<super::PinsRequest>
+                    for PinsSvc<T> {
+                        type Response = super::PinsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PinsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::pins(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), PinsSvc(self.inner.clone()), req)
                 }
                 "/tinykv.placement.Placement/ChangeRule" => {
                     #[allow(non_camel_case_types)]
