@@ -382,6 +382,12 @@ pub struct RawBatchGetRequest {
     /// and sets `keys_left`. 0 reads all keys.
     #[prost(uint32, tag = "1000")]
     pub bytes_max: u32,
+    /// TinyKV extension: asks for `stamp`.
+    #[prost(bool, tag = "1001")]
+    pub wants_stamp: bool,
+    /// TinyKV extension: the caller will validate that stamp, so the store need not confirm the read.
+    #[prost(bool, tag = "1002")]
+    pub is_validated: bool,
 }
 /// The values of the requested keys that exist.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -395,6 +401,9 @@ pub struct RawBatchGetResponse {
     /// TinyKV extension: the number of keys at the end of the request that were not read.
     #[prost(uint32, tag = "1000")]
     pub keys_left: u32,
+    /// TinyKV extension: the stamp of all keys that were read, for `RawValidate`. A store of 0.1.5 gives none.
+    #[prost(bytes = "bytes", tag = "1001")]
+    pub stamp: ::prost::bytes::Bytes,
 }
 /// Stores one value.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -117,9 +117,11 @@ static METHODS: &[Method] = &[
     Method { path: "/tinykv.store.Store/RawIncrement", streams_requests: false, request: crate::generated::tinykv::store::RawIncrementRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawLocking", streams_requests: false, request: crate::generated::tinykv::store::RawLockingRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawPutIf", streams_requests: false, request: crate::generated::tinykv::store::RawPutIfRequest::SHAPE },
+    Method { path: "/tinykv.store.Store/RawReadStored", streams_requests: false, request: crate::generated::tinykv::store::RawReadStoredRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawRemove", streams_requests: false, request: crate::generated::tinykv::store::RawRemoveRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawTransact", streams_requests: false, request: crate::generated::tinykv::store::RawTransactRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawUnits", streams_requests: false, request: crate::generated::tinykv::store::RawUnitsRequest::SHAPE },
+    Method { path: "/tinykv.store.Store/RawValidate", streams_requests: false, request: crate::generated::tinykv::store::RawValidateRequest::SHAPE },
     Method { path: "/tinykv.store.Store/RawWrite", streams_requests: false, request: crate::generated::tinykv::store::RawWriteRequest::SHAPE },
     Method { path: "/tinykv.store.Store/ReadFeed", streams_requests: false, request: crate::generated::tinykv::feed::ReadFeedRequest::SHAPE },
 ];
@@ -365,6 +367,8 @@ impl Shaped for crate::generated::kvrpcpb::RawBatchGetRequest {
         Field::repeated(2, "keys", Kind::Bytes),
         Field::single(3, "cf", Kind::String),
         Field::single(1000, "bytes_max", Kind::Varint),
+        Field::single(1001, "wants_stamp", Kind::Varint),
+        Field::single(1002, "is_validated", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::kvrpcpb::RawBatchPutRequest {
@@ -1027,6 +1031,9 @@ impl Shaped for crate::generated::tikvpb::batch_commands_request::Request {
         Field::single(40, "BroadcastTxnStatus", Kind::Message(crate::generated::tikvpb::UnservedRequest::SHAPE)),
         Field::single(255, "Empty", Kind::Message(crate::generated::tikvpb::BatchCommandsEmptyRequest::SHAPE)),
         Field::single(2000, "RawUnits", Kind::Message(crate::generated::tinykv::store::RawUnitsRequest::SHAPE)),
+        Field::single(2001, "RawLocking", Kind::Message(crate::generated::tinykv::store::RawLockingRequest::SHAPE)),
+        Field::single(2002, "RawReadStored", Kind::Message(crate::generated::tinykv::store::RawReadStoredRequest::SHAPE)),
+        Field::single(2003, "RawValidate", Kind::Message(crate::generated::tinykv::store::RawValidateRequest::SHAPE)),
     ] };
 }
 impl Shaped for crate::generated::tinykv::archive::Adoption {
@@ -1896,6 +1903,8 @@ impl Shaped for crate::generated::tinykv::store::RawLockingRequest {
     const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
         Field::single(1, "context", Kind::Message(crate::generated::kvrpcpb::Context::SHAPE)),
         Field::single(2, "command", Kind::Bytes),
+        Field::single(3, "age", Kind::Varint),
+        Field::single(4, "bytes_max", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::store::RawMutation {
@@ -1914,6 +1923,14 @@ impl Shaped for crate::generated::tinykv::store::RawPutIfRequest {
         Field::single(5, "condition", Kind::Varint),
         Field::single(6, "ttl_ms", Kind::Varint),
         Field::single(7, "keep_expiry", Kind::Varint),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::store::RawReadStoredRequest {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "context", Kind::Message(crate::generated::kvrpcpb::Context::SHAPE)),
+        Field::repeated(2, "keys", Kind::Message(crate::generated::tinykv::store::StoredKey::SHAPE)),
+        Field::single(3, "bytes_max", Kind::Varint),
+        Field::single(4, "is_validated", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::store::RawRemoveRequest {
@@ -1935,6 +1952,15 @@ impl Shaped for crate::generated::tinykv::store::RawUnitsRequest {
     const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
         Field::single(1, "context", Kind::Message(crate::generated::kvrpcpb::Context::SHAPE)),
         Field::single(2, "request", Kind::Bytes),
+        Field::single(3, "stamps", Kind::Bytes),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::store::RawValidateRequest {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "context", Kind::Message(crate::generated::kvrpcpb::Context::SHAPE)),
+        Field::repeated(2, "keys", Kind::Message(crate::generated::tinykv::store::StampedKey::SHAPE)),
+        Field::single(3, "holder_primary", Kind::Bytes),
+        Field::single(4, "holder_serial", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::store::RawWriteRequest {
@@ -1943,6 +1969,18 @@ impl Shaped for crate::generated::tinykv::store::RawWriteRequest {
         Field::repeated(2, "mutations", Kind::Message(crate::generated::tinykv::store::RawMutation::SHAPE)),
         Field::single(3, "command", Kind::Bytes),
         Field::single(4, "ignores_expiries", Kind::Varint),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::store::StampedKey {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "key", Kind::Bytes),
+        Field::single(2, "stamp", Kind::Bytes),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::store::StoredKey {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "key", Kind::Bytes),
+        Field::single(2, "needs_payload", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::store::WatchRequest {

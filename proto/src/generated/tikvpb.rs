@@ -17,7 +17,7 @@ pub mod batch_commands_request {
         /// The request, by type of call.
         #[prost(
             oneof = "request::Cmd",
-            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000"
+            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000, 2001, 2002, 2003"
         )]
         pub cmd: ::core::option::Option<request::Cmd>,
     }
@@ -138,6 +138,15 @@ pub mod batch_commands_request {
             /// Executes short Redis commands. It may be sent only to a store that has set `serves_units`.
             #[prost(message, tag = "2000")]
             RawUnits(super::super::super::tinykv::store::RawUnitsRequest),
+            /// See the corresponding RPC. It may be sent only to a store that has set `serves_stamps`.
+            #[prost(message, tag = "2001")]
+            RawLocking(super::super::super::tinykv::store::RawLockingRequest),
+            /// See the corresponding RPC. It may be sent only to a store that has set `serves_stamps`.
+            #[prost(message, tag = "2002")]
+            RawReadStored(super::super::super::tinykv::store::RawReadStoredRequest),
+            /// See the corresponding RPC. It may be sent only to a store that has set `serves_stamps`.
+            #[prost(message, tag = "2003")]
+            RawValidate(super::super::super::tinykv::store::RawValidateRequest),
         }
     }
 }
@@ -166,7 +175,7 @@ pub mod batch_commands_response {
         /// The response, by type of call.
         #[prost(
             oneof = "response::Cmd",
-            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000"
+            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000, 2001, 2002, 2003"
         )]
         pub cmd: ::core::option::Option<response::Cmd>,
     }
@@ -287,6 +296,15 @@ pub mod batch_commands_response {
             /// The response to Redis commands.
             #[prost(message, tag = "2000")]
             RawUnits(super::super::super::tinykv::store::RawUnitsResponse),
+            /// See the corresponding RPC.
+            #[prost(message, tag = "2001")]
+            RawLocking(super::super::super::tinykv::store::RawLockingResponse),
+            /// See the corresponding RPC.
+            #[prost(message, tag = "2002")]
+            RawReadStored(super::super::super::tinykv::store::RawReadStoredResponse),
+            /// See the corresponding RPC.
+            #[prost(message, tag = "2003")]
+            RawValidate(super::super::super::tinykv::store::RawValidateResponse),
         }
     }
 }
@@ -344,6 +362,9 @@ pub struct BatchCommandsEmptyResponse {
     /// Whether the store accepts `RawUnits` on this stream.
     #[prost(bool, tag = "1000")]
     pub serves_units: bool,
+    /// Whether the store accepts `RawLocking`, `RawReadStored` and `RawValidate` on this stream.
+    #[prost(bool, tag = "1001")]
+    pub serves_stamps: bool,
 }
 /// Generated client implementations.
 pub mod tikv_client {

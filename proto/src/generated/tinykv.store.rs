@@ -8,6 +8,9 @@ pub struct RawUnitsRequest {
     /// The encoded request.
     #[prost(bytes = "bytes", tag = "2")]
     pub request: ::prost::bytes::Bytes,
+    /// The encoded stamps of the keys that the request has watched or read.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub stamps: ::prost::bytes::Bytes,
 }
 /// The response to a RawUnits call.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -21,6 +24,9 @@ pub struct RawUnitsResponse {
     /// The encoded response.
     #[prost(bytes = "bytes", tag = "3")]
     pub response: ::prost::bytes::Bytes,
+    /// The encoded stamps of the keys that the request has begun to watch.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub stamps: ::prost::bytes::Bytes,
 }
 /// A value to store, or a key to remove.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -74,6 +80,13 @@ pub struct RawLockingRequest {
     /// The command, encoded as in the log of a region.
     #[prost(bytes = "bytes", tag = "2")]
     pub command: ::prost::bytes::Bytes,
+    /// The age of a transaction that asks for locks; lower is older. With 0, or at a store of 0.1.5,
+    /// `Lock` waits until the deadline and `TryLock` never waits.
+    #[prost(uint64, tag = "3")]
+    pub age: u64,
+    /// The size of the payloads that a command with an age may return; 0 leaves it to the store.
+    #[prost(uint64, tag = "4")]
+    pub bytes_max: u64,
 }
 /// The result of a locking command.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -87,6 +100,106 @@ pub struct RawLockingResponse {
     /// The encoded result.
     #[prost(bytes = "bytes", tag = "3")]
     pub answer: ::prost::bytes::Bytes,
+    /// The locked key that kept a command with an age from its locks.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub contended_key: ::prost::bytes::Bytes,
+    /// The transaction may keep its other locks, and repeat the command.
+    #[prost(bool, tag = "5")]
+    pub may_wait: bool,
+}
+/// A key to read.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredKey {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Whether to return the bytes of a string. The head of a collection is always whole.
+    #[prost(bool, tag = "2")]
+    pub needs_payload: bool,
+}
+/// Reads the leading keys that are in the region.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RawReadStoredRequest {
+    /// The region of the first key.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
+    /// The keys, without a keyspace.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<StoredKey>,
+    /// The size of the payloads that the response may have; 0 leaves it to the store, which then reads
+    /// at least one key.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+    /// The caller will validate the stamps, so the store need not confirm the read.
+    #[prost(bool, tag = "4")]
+    pub is_validated: bool,
+}
+/// The state of one key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredRead {
+    /// The encoded stamp. Empty if the key is locked, and was not read.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stamp: ::prost::bytes::Bytes,
+    /// The stored form of the value. Empty if the key has none.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stored: ::prost::bytes::Bytes,
+}
+/// The states of the leading keys, from one snapshot.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RawReadStoredResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    /// A human-readable error message; empty on success.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// The states, in request order.
+    #[prost(message, repeated, tag = "3")]
+    pub reads: ::prost::alloc::vec::Vec<StoredRead>,
+    /// The region's time in the snapshot, in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
+}
+/// A key that was read.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StampedKey {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The encoded stamp of the read.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stamp: ::prost::bytes::Bytes,
+}
+/// Checks the leading keys that are in the region. It never waits for a lock.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RawValidateRequest {
+    /// The region of the first key. A follower serves the request if the context allows that, but never
+    /// from a stale snapshot.
+    #[prost(message, optional, tag = "1")]
+    pub context: ::core::option::Option<super::super::kvrpcpb::Context>,
+    /// The keys, without a keyspace.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<StampedKey>,
+    /// The primary key of a transaction whose locks are no change; empty if there is none.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub holder_primary: ::prost::bytes::Bytes,
+    /// The serial of that transaction's record.
+    #[prost(uint64, tag = "4")]
+    pub holder_serial: u64,
+}
+/// The keys that may have changed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RawValidateResponse {
+    /// Set when the region could not serve the request.
+    #[prost(message, optional, tag = "1")]
+    pub region_error: ::core::option::Option<super::super::errorpb::Error>,
+    /// A human-readable error message; empty on success.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// For each checked key in request order, whether it is locked, was written, has expired or is in
+    /// doubt. The first key is always checked.
+    #[prost(bool, repeated, tag = "3")]
+    pub changed: ::prost::alloc::vec::Vec<bool>,
 }
 /// Steps that are applied atomically.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -683,6 +796,27 @@ pub mod store_client {
         > {
             crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawLocking").await
         }
+        /// Reads stored values of one region with their stamps, without waiting for locks. Only stores make
+        /// this call.
+        pub async fn raw_read_stored(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RawReadStoredRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RawReadStoredResponse>,
+            tonic::Status,
+        > {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawReadStored").await
+        }
+        /// Checks whether keys of one region have changed since this store read them.
+        pub async fn raw_validate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RawValidateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RawValidateResponse>,
+            tonic::Status,
+        > {
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawValidate").await
+        }
         /// Executes Redis commands at the leader of their first key. Only TinyKV's own programs make this call.
         pub async fn raw_units(
             &mut self,
@@ -817,6 +951,27 @@ pub mod store_server {
             request: tonic::Request<super::RawLockingRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RawLockingResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Reads stored values of one region with their stamps, without waiting for locks. Only stores make
+        /// this call.
+        async fn raw_read_stored(
+            &self,
+            request: tonic::Request<super::RawReadStoredRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RawReadStoredResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Checks whether keys of one region have changed since this store read them.
+        async fn raw_validate(
+            &self,
+            request: tonic::Request<super::RawValidateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RawValidateResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -1152,6 +1307,54 @@ pub mod store_server {
                         }
                     }
                     crate::unary::serve(crate::unary::configured_server!(self), RawLockingSvc(self.inner.clone()), req)
+                }
+                "/tinykv.store.Store/RawReadStored" => {
+                    #[allow(non_camel_case_types)]
+                    struct RawReadStoredSvc<T: Store>(pub Arc<T>);
+                    impl<
+                        T: Store,
+                    > tonic::server::UnaryService<super::RawReadStoredRequest>
+                    for RawReadStoredSvc<T> {
+                        type Response = super::RawReadStoredResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RawReadStoredRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::raw_read_stored(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), RawReadStoredSvc(self.inner.clone()), req)
+                }
+                "/tinykv.store.Store/RawValidate" => {
+                    #[allow(non_camel_case_types)]
+                    struct RawValidateSvc<T: Store>(pub Arc<T>);
+                    impl<T: Store> tonic::server::UnaryService<super::RawValidateRequest>
+                    for RawValidateSvc<T> {
+                        type Response = super::RawValidateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RawValidateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::raw_validate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    crate::unary::serve(crate::unary::configured_server!(self), RawValidateSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawUnits" => {
                     #[allow(non_camel_case_types)]
