@@ -492,15 +492,14 @@ pub enum Mutant {
     StopDropsLastWrites,
     /// The options that `archive start` is not given return to their defaults.
     OptionsReset,
-    /// A leader reads in its lease although `lease-reads` is off.
+    /// A leader of a region or of placement reads in its lease although `lease-reads` is off.
     LeaseTrusted,
-    /// Placement's leader serves timestamps in its lease although `lease-reads` is off.
-    PlacementLeaseTrusted,
     /// A call to placement shares a confirmation that began before the call arrived.
     PlacementConfirmedEarlier,
     /// A leader's answer confirms a read without the terms of a majority.
     ReadWithoutMajority,
-    /// A voter with a lower term than the leader's counts toward a read's majority.
+    /// A voter with a lower term than the leader's counts toward a read's majority, and so does one
+    /// that is out of service.
     OlderTermCounted,
     /// A store's answer counts for its voter although it comes from another peer.
     OtherPeerCounted,
@@ -510,6 +509,16 @@ pub enum Mutant {
     FrozenRegionConfirms,
     /// An MVCC read that was registered as at a leader accepts another leader's confirmation.
     OtherLeaderConfirms,
+    /// A voter with a higher term than the leader's counts toward a read's majority.
+    LaterTermCounted,
+    /// A read in a joint membership needs only a majority of the outgoing voters.
+    OneHalfCounted,
+    /// A confirmed leader reads before it has applied its own commit index.
+    LeaderReadBeforeApplied,
+    /// An answer to a question of the store's previous start confirms reads.
+    AnswerToEarlierStart,
+    /// A deposed leader of placement takes a store's newer mark as proof of an older copy.
+    MarkUnconfirmed,
     /// A turn that proposes no entry replies without a confirmation.
     TurnUnconfirmed,
     /// `MSET` writes each region by itself.
@@ -772,7 +781,6 @@ impl Mutant {
         Mutant::StopDropsLastWrites,
         Mutant::OptionsReset,
         Mutant::LeaseTrusted,
-        Mutant::PlacementLeaseTrusted,
         Mutant::PlacementConfirmedEarlier,
         Mutant::ReadWithoutMajority,
         Mutant::OlderTermCounted,
@@ -780,6 +788,11 @@ impl Mutant {
         Mutant::OldVotersCounted,
         Mutant::FrozenRegionConfirms,
         Mutant::OtherLeaderConfirms,
+        Mutant::LaterTermCounted,
+        Mutant::OneHalfCounted,
+        Mutant::LeaderReadBeforeApplied,
+        Mutant::AnswerToEarlierStart,
+        Mutant::MarkUnconfirmed,
         Mutant::TurnUnconfirmed,
         Mutant::SetManyByRegion,
         Mutant::RemovalByRegion,
