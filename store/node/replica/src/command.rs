@@ -5,7 +5,9 @@
 //! encoded once and the same bytes pass through log, network and apply.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use tinykv_raft::{Entry, EntryId, GroupId, MembershipChange, MembershipStep, Payload, PeerId};
+use tinykv_raft::{
+    Entry, EntryId, GroupId, LogIndex, MembershipChange, MembershipStep, Payload, PeerId,
+};
 
 use crate::codec::{Decoder, Encoder, FormatError};
 use crate::region::{Peer, Region, RegionEpoch, RegionState};
@@ -30,6 +32,8 @@ const HEADER_LEN: usize = 18;
 pub struct Command {
     epoch: RegionEpoch,
     encoded: Bytes,
+    /// The index at which the leader's log must end. It is not part of the entry.
+    after: Option<LogIndex>,
 }
 
 impl Command {
@@ -45,6 +49,7 @@ impl Command {
         Command {
             epoch,
             encoded: out.freeze(),
+            after: None,
         }
     }
 
@@ -77,7 +82,23 @@ impl Command {
         Command {
             epoch,
             encoded: out.freeze(),
+            after: None,
         }
+    }
+
+    /// Makes the leader refuse the command with [`crate::Refusal::LogMoved`], unless its log ends at
+    /// `last`. A proposer that has read the state at that index thus knows that no entry comes between.
+    #[must_use]
+    pub fn only_after(self, last: LogIndex) -> Command {
+        Command {
+            after: Some(last),
+            ..self
+        }
+    }
+
+    /// Returns whether the command may be appended to a log that ends at `last`.
+    pub(crate) fn may_follow(&self, last: LogIndex) -> bool {
+        self.after.is_none_or(|it| it == last)
     }
 
     /// Returns the epoch that the proposer expects the region to have.

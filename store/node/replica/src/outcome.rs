@@ -95,6 +95,8 @@ pub enum Refusal {
     },
     /// The region has not yet reached its replica count, so no write can be acknowledged (F4).
     NotOpen,
+    /// The log does not end at the index of [`crate::Command::only_after`].
+    LogMoved,
     /// The request's deadline passed before it was proposed (K4) or, for a read, before it could be
     /// served.
     DeadlineExceeded,

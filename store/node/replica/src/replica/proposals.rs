@@ -168,6 +168,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.state.as_ref().is_some_and(|state| state.open) {
             return Err(Refusal::NotOpen);
         }
+        if !proposal.command.may_follow(self.raft.last().index) {
+            return Err(Refusal::LogMoved);
+        }
         let command = S::decode(&proposal.command.body())?;
         S::check(&self.region, &command)?;
         Ok(command)
