@@ -1480,6 +1480,17 @@ impl Shaped for crate::generated::tinykv::peer::ReadMessage {
         Field::repeated(4, "asked", Kind::Varint),
         Field::repeated(5, "commits", Kind::Message(crate::generated::tinykv::peer::Commit::SHAPE)),
         Field::repeated(6, "refused", Kind::Varint),
+        Field::single(7, "wants_states", Kind::Varint),
+        Field::repeated(8, "states", Kind::Message(crate::generated::tinykv::peer::ReplicaState::SHAPE)),
+    ] };
+}
+impl Shaped for crate::generated::tinykv::peer::ReplicaState {
+    const SHAPE: &'static Shape = &Shape { bytes: size_of::<Self>(), fields: &[
+        Field::single(1, "group", Kind::Varint),
+        Field::single(2, "peer", Kind::Varint),
+        Field::single(3, "term", Kind::Varint),
+        Field::single(4, "commit", Kind::Message(crate::generated::tinykv::peer::Commit::SHAPE)),
+        Field::single(5, "conf_ver", Kind::Varint),
     ] };
 }
 impl Shaped for crate::generated::tinykv::peer::SnapshotRequest {

@@ -105,7 +105,7 @@ pub struct SupportPromise {
     #[prost(message, optional, tag = "3")]
     pub request: ::core::option::Option<SupportRequest>,
 }
-/// A question for the commit indexes of groups, or its answer.
+/// A question that confirms reads of some groups, or its answer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadMessage {
     /// Identifies the process start of the store that asks.
@@ -123,9 +123,35 @@ pub struct ReadMessage {
     /// In an answer, the last committed entry of each group on which the sender has a lease.
     #[prost(message, repeated, tag = "5")]
     pub commits: ::prost::alloc::vec::Vec<Commit>,
-    /// In an answer, the other groups.
+    /// In an answer, the groups that are neither in `commits` nor in `states`.
     #[prost(uint64, repeated, tag = "6")]
     pub refused: ::prost::alloc::vec::Vec<u64>,
+    /// In a question, whether the sender trusts no lease, and wants `states` instead of `commits`.
+    /// Release 0.1.5 ignores it.
+    #[prost(bool, tag = "7")]
+    pub wants_states: bool,
+    /// In an answer, the state of each group whose replica is in service at the sender.
+    #[prost(message, repeated, tag = "8")]
+    pub states: ::prost::alloc::vec::Vec<ReplicaState>,
+}
+/// The state of one replica, read after a question has arrived.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaState {
+    /// The group.
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// The replica's peer.
+    #[prost(uint64, tag = "2")]
+    pub peer: u64,
+    /// Its current term.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// Its last committed entry, if it leads the group and may serve reads.
+    #[prost(message, optional, tag = "4")]
+    pub commit: ::core::option::Option<Commit>,
+    /// With `commit`, the version of its membership.
+    #[prost(uint64, tag = "5")]
+    pub conf_ver: u64,
 }
 /// One element of a stream of Raft messages.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -148,7 +174,7 @@ pub mod deliver_request {
         /// The sending process's heartbeat.
         #[prost(message, tag = "3")]
         Heartbeat(super::Heartbeat),
-        /// A question or an answer for reads at followers.
+        /// A question or an answer that confirms reads.
         #[prost(message, tag = "14")]
         Read(super::ReadMessage),
     }
