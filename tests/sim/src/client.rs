@@ -15,6 +15,7 @@ mod replicas;
 mod task;
 mod together;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,6 +125,11 @@ impl Client {
     ) -> Vec<NextAction> {
         self.link.complete(attempt, completion);
         self.run(now)
+    }
+
+    /// Notes a period in which a store's clocks stand still.
+    pub(super) fn on_stop(&self, store: StoreId, period: Range<Duration>) {
+        self.link.on_stop(store, period);
     }
 
     /// Returns the attempts that are waiting for this store.

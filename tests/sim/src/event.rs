@@ -231,6 +231,8 @@ pub(super) struct Context {
     pub(super) units: Option<UnitSettings>,
     /// Whether the stores run short of memory, and take few calls for a backlog.
     pub(super) has_tight_limits: bool,
+    /// Whether stores and members have `lease-reads = "on"`.
+    pub(super) has_leases: bool,
     /// Whether logs record the end of each sync. Otherwise they act as if that write always failed.
     pub(super) records_watermarks: bool,
     /// The sizes of disks and keys, if the seed limits them.
@@ -261,6 +263,7 @@ impl Context {
             relayed_calls: Vec::new(),
             units: None,
             has_tight_limits: false,
+            has_leases: false,
             records_watermarks: false,
             capacities: None,
             feeds: None,

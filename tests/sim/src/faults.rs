@@ -49,7 +49,7 @@ pub(super) enum Fault {
         ios: u64,
         mode: CrashMode,
     },
-    /// Pause a process for a while. It then resumes, unaware of the pause.
+    /// Pause a process for a while, perhaps with its clocks. It then resumes, unaware of the pause.
     Pause { process: usize, for_: Duration },
     /// Change the sync latency of a process's disk.
     SlowDisk { process: usize, sync: Duration },
@@ -116,7 +116,8 @@ impl AdminCall {
 
 /// Properties of the network and the machines that can be disabled in addition to the scheduled
 /// faults.
-const AMBIENT_KINDS: [&str; 15] = [
+const AMBIENT_KINDS: [&str; 16] = [
+    "stopped_clock",
     "vanish",
     "new_address",
     "thin_link",

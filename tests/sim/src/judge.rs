@@ -241,7 +241,14 @@ const MUST_HIT_RARELY: &[&str] = &[
     "journals_ended_without_readers",
 ];
 /// Required faults that are not scheduled on their own, but accompany other events.
-const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];
+const MUST_FIRE: [&str; 6] = [
+    "garble",
+    "crash_in_joint",
+    "crash_in_job",
+    "crash_in_start",
+    "stopped_store",
+    "stopped_member",
+];
 
 /// Minimum average number of successful operations per simulated second in a batch.
 const OPERATIONS_MIN: f64 = 50.0;

@@ -65,6 +65,17 @@ impl<E> Schedule<E> {
         });
     }
 
+    /// Delays the pending events that satisfy `is_affected`.
+    pub fn postpone(&mut self, delay: Duration, is_affected: impl Fn(&E) -> bool) {
+        let mut entries = std::mem::take(&mut self.queue).into_vec();
+        for entry in &mut entries {
+            if self.events[entry.slot].as_ref().is_some_and(&is_affected) {
+                entry.at += delay;
+            }
+        }
+        self.queue = entries.into();
+    }
+
     /// Returns the next event that is due by `until`, and advances time to it. If there is none,
     /// advances time to `until`.
     pub fn next(&mut self, until: Duration) -> Option<E> {

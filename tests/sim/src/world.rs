@@ -24,6 +24,7 @@ mod size;
 mod space;
 mod space_drill;
 mod standby;
+mod stops;
 mod tail_drill;
 mod topology;
 mod transactions;
@@ -230,6 +231,7 @@ impl World {
 
     fn on_event(&mut self, event: SimEvent) -> Result<(), String> {
         match event {
+            _ if self.is_lost_in_stop(&event) => {}
             SimEvent::Work { at, life, work } => self.work(at, life, work)?,
             SimEvent::Arrive { at, work } => {
                 let life = self.host(at).life();

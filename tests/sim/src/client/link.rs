@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ struct State {
     pending: BTreeMap<u64, (Option<StoreId>, oneshot::Sender<Completion>)>,
     /// The attempts of the current task.
     attempts: Vec<Attempt>,
+    /// The periods in which the clocks of stores stood still, in order.
+    stops: Vec<(StoreId, Range<Duration>)>,
 }
 
 impl Link {
@@ -71,6 +74,10 @@ impl Link {
 
     pub(super) fn set_time(&self, now: Duration) {
         self.state().now = now;
+    }
+
+    pub(super) fn on_stop(&self, store: StoreId, period: Range<Duration>) {
+        self.state().stops.push((store, period));
     }
 
     pub(super) fn take_actions(&self) -> Vec<NextAction> {
@@ -172,10 +179,14 @@ impl Link {
         if result.is_ok() && matches!(request, Asked::Scan(_) | Asked::DeleteRange(_)) {
             state.deadline = state.now + DEADLINE;
         }
+        let begin = match target.staleness_max {
+            Some(bound) if !bound.is_zero() => state.stale_begin(to, sent_at, bound),
+            _ => sent_at,
+        };
         state.attempts.push(Attempt {
             id,
             request,
-            begin: sent_at.saturating_sub(target.staleness_max.unwrap_or_default()),
+            begin,
             end: state.now,
             failure: result.as_ref().err().cloned(),
         });
@@ -195,6 +206,18 @@ impl Link {
 }
 
 impl State {
+    /// Returns the earliest time whose state a stale read may show. The store's clock measures the bound,
+    /// so its stops do not count (C9).
+    fn stale_begin(&self, store: StoreId, sent_at: Duration, bound: Duration) -> Duration {
+        let mut begin = sent_at.saturating_sub(bound);
+        for (_, stop) in self.stops.iter().rev().filter(|(of, _)| *of == store) {
+            if stop.start < sent_at && begin < stop.end {
+                begin = begin.saturating_sub(stop.end - stop.start);
+            }
+        }
+        begin
+    }
+
     fn check_attempt(&self, target: &Target, request: &Asked) {
         assert!(
             self.now + target.timeout <= self.deadline,

@@ -52,9 +52,10 @@ impl Computer {
         self.env.crash_at(self.env.io_count() + ios);
     }
 
-    /// Clears pauses, armed crashes, disk faults and the wall clock's offset.
+    /// Clears pauses, armed crashes, disk faults and the wall clock's offset. A stop of the machine
+    /// runs to its end.
     pub(crate) fn clear_faults(&mut self) {
-        self.paused_until = Duration::ZERO;
+        self.paused_until = self.clock.stopped_until();
         self.sync_time = Duration::from_millis(1);
         self.env.crash_at(u64::MAX);
         self.fails_in_joint = false;

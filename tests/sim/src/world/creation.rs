@@ -134,11 +134,12 @@ impl World {
         .with_replica_reads(seed)
         .with_rot(rot_drill)
         .with_small_disks(seed)
-        .with_watermarks(seed)
+        .with_settings(seed)
     }
 
-    /// Lets the logs record their syncs if the seed does.
-    fn with_watermarks(mut self, seed: u64) -> World {
+    /// Switches on the leases and the logs' records of their syncs, if the seed has them.
+    fn with_settings(mut self, seed: u64) -> World {
+        self.context.has_leases = focus::has_leases(seed);
         self.context.records_watermarks =
             self.tail_drill.is_some() || focus::records_watermarks(seed);
         self

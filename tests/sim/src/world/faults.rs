@@ -55,13 +55,7 @@ impl World {
                 }
                 host.is_running()
             }
-            Fault::Pause { process, for_ } => {
-                let until = self.context.now() + for_;
-                let host = self.host(address(process));
-                let computer = host.computer();
-                computer.paused_until = computer.paused_until.max(until);
-                host.is_running()
-            }
+            Fault::Pause { process, for_ } => self.pause(address(process), for_),
             Fault::SlowDisk { process, sync } => {
                 self.host(address(process)).computer().sync_time = sync;
                 true

@@ -97,6 +97,11 @@ pub(super) fn reads_at_followers(seed: u64) -> bool {
     seed % 4 == 1 || seed % SEEDS_PER_FOCUS == 5
 }
 
+/// Returns whether the seed's processes have `lease-reads = "on"`.
+pub(super) fn has_leases(seed: u64) -> bool {
+    seed.is_multiple_of(3)
+}
+
 /// Returns whether the seed's stores are overloaded.
 pub(super) fn has_tight_limits(seed: u64) -> bool {
     matches!(seed % 100, 7 | 33 | 53 | 67)

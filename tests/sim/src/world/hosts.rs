@@ -77,8 +77,9 @@ impl World {
     }
 
     fn end(&mut self, at: StoreId, mode: CrashMode) {
-        let (process, _) = self.process_and_context(at);
+        let (process, context) = self.process_and_context(at);
         process.end();
+        process.host().computer().clock.resume(context.now());
         process.host().crash(mode);
         self.count_members();
     }
