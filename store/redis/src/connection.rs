@@ -18,6 +18,7 @@ mod read_order;
 mod redirects;
 mod reply_sizes;
 mod signals;
+pub(crate) mod simulated;
 mod subscriptions;
 mod timings;
 mod tracking;

@@ -64,6 +64,8 @@ mod server;
 pub use cluster::clock::Clock;
 pub use cluster::functions;
 pub use cluster::units;
+#[doc(hidden)]
+pub use connection::simulated::SimulatedServer;
 pub use execute::flush::FlushableDatabases;
 pub use execute::local::{Freshness, LocalReads, RegionVersion, ReplicaPosition, WouldWait};
 pub use execute::{ClusterSettings, ServerParts};

@@ -206,6 +206,8 @@ pub(super) enum Work {
     Report,
     /// The timer of a task expires.
     Timer(u64),
+    /// The tasks that another machine has woken run.
+    Poll,
 }
 
 /// A pool job that changes whole key ranges.

@@ -28,7 +28,8 @@
 //! Clients run the shipped `RawClient`, and exchange wire protocol messages with the stores.
 //! Their requests come from one of two independent workload generators. MVCC transactions also run
 //! through the whole `TransactionClient`. Some seeds run Redis's commands, transactions and scripts
-//! instead, from the sender's `Attempts` to Lua and the collections. The Redis port is not simulated.
+//! instead, from the sender's `Attempts` to Lua and the collections. Others send pipelines to the
+//! stores' Redis servers, which run the production code of a connection without its socket.
 //!
 //! A run has two phases. In the safety phase any component may fail, and the invariants must hold
 //! after each event. In the liveness phase all faults are healed, and these conditions must hold
@@ -132,6 +133,7 @@
 //! | K9 to K13 | `programs/locks`, `programs/lock_host`: one seed in fifty |
 //! | T5 | `programs/tables`: one seed in fifty |
 //! | U1, U2 | `units/history`: one serial order explains all replies and the final state |
+//! | U7, U8 | `units/connections`: that order is also each connection's, and no write precedes an `EXEC` that watched its key |
 //! | U3 | `units/calls`: no unit meets damage; `units/records` at the end |
 //! | U4, U6 | `units/clients` |
 //! | W1, W2, W3, W5 | `feeds/transcript`: a watch delivers exactly the applied writes; liveness: it delivers all of them |

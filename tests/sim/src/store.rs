@@ -6,6 +6,7 @@ mod gc;
 mod link;
 mod overload;
 mod platform;
+mod redis_port;
 mod running;
 mod space;
 mod writes;

@@ -53,8 +53,8 @@ fn events_come_in_the_order_of_time_and_then_of_scheduling() {
 
 #[test]
 fn a_cluster_gives_the_same_trace_for_the_same_seed() {
-    // Seed 8 runs watchers, and seed 37 units.
-    for seed in [0, 1, 2, 8, 37] {
+    // Seed 8 runs watchers, seed 25 Redis connections, and seed 37 units.
+    for seed in [0, 1, 2, 8, 25, 37] {
         let (first, second) = (
             run(seed, Profile::Quick, false),
             run(seed, Profile::Quick, false),

@@ -47,7 +47,7 @@ use super::client::ReplicaChoice;
 use super::feeds::{Feeds, Source};
 use super::programs::Program;
 use super::runtime::Tasks;
-use super::units::Application;
+use super::units::{Application, Scenario};
 use teller::Teller;
 
 pub(super) use backup_host::BackupHost;
@@ -117,11 +117,8 @@ impl Bank {
     }
 
     /// Replaces the tellers and their backups with clients of Redis's commands.
-    pub(super) fn only_units(mut self, races_pages: bool) -> Bank {
-        self.application = Some(Arc::new(Application::new(
-            Arc::clone(&self.net),
-            races_pages,
-        )));
+    pub(super) fn only_units(mut self, scenario: Scenario) -> Bank {
+        self.application = Some(Arc::new(Application::new(Arc::clone(&self.net), scenario)));
         self
     }
 

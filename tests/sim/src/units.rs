@@ -4,6 +4,8 @@
 //! the stores of Redis connections: they send `calls` by the shipped `Attempts`, beside `raw` writes on the
 //! same keys and `backups`, which `moments` tries to tear. `races` and `relay` make rare orders of events frequent.
 //!
+//! In other seeds, `connections` send `requests` through a `socket` to the stores' Redis servers.
+//!
 //! The `history` must have a serial order in an independent `model`. Values are unique and all keys are
 //! read at the end, so that also finds a lost or repeated unit. `records` checks what remains stored.
 
@@ -11,14 +13,18 @@ mod backups;
 mod calls;
 mod clients;
 mod commands;
+mod connections;
 mod history;
 mod model;
 mod moments;
 mod races;
 mod raw;
+mod raw_host;
 mod records;
 mod relay;
+mod requests;
 mod scripts;
+mod socket;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,7 +44,20 @@ use commands::Topic;
 use history::History;
 
 pub(super) use commands::KEYS;
+pub(super) use raw_host::RawHost;
 pub(super) use records::find_record_problem;
+pub(super) use socket::AcceptedSocket;
+
+/// The clients that a seed runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scenario {
+    /// Calls of all topics, beside raw writes and backups.
+    Calls,
+    /// The same, but the workers only run [`Application::race_pages`].
+    PageRaces,
+    /// Pipelines on the stores' Redis ports.
+    Connections,
+}
 
 /// The settings of all stores in a seed with units.
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +72,7 @@ pub(super) struct Application {
     net: Arc<Net>,
     /// The kinds of commands in this seed, each repeated according to its weight.
     topics: Vec<Topic>,
-    /// Whether the workers only run [`Application::race_pages`].
-    races_pages: bool,
+    scenario: Scenario,
     state: Mutex<State>,
 }
 
@@ -98,10 +116,10 @@ impl UnitSettings {
 }
 
 impl Application {
-    pub(super) fn new(net: Arc<Net>, races_pages: bool) -> Application {
+    pub(super) fn new(net: Arc<Net>, scenario: Scenario) -> Application {
         Application {
             topics: Topic::random_mix(&net),
-            races_pages,
+            scenario,
             net,
             state: Mutex::default(),
         }
@@ -109,6 +127,20 @@ impl Application {
 
     /// Runs the clients until the faults are healed, and then reads all keys.
     pub(super) async fn run(self: Arc<Self>, place: tinykv_backup::Location) {
+        if self.has_connections() {
+            Box::pin(self.run_connections()).await;
+        } else {
+            Box::pin(self.run_calls(place)).await;
+        }
+        self.audit().await;
+        self.state().is_audited = true;
+    }
+
+    pub(super) fn has_connections(&self) -> bool {
+        self.scenario == Scenario::Connections
+    }
+
+    async fn run_calls(&self, place: tinykv_backup::Location) {
         let workers = join_all((0..3 + self.net.random_below(2)).map(|_| self.work()));
         let waiters = join_all((0..=self.net.random_below(2)).map(|_| self.await_signals()));
         let others = async { futures::join!(self.send_signals(), self.write_raw()) };
@@ -118,16 +150,18 @@ impl Application {
             Box::pin(others),
             Box::pin(self.take_backups(place))
         );
+        self.await_late_copies().await;
+    }
+
+    async fn await_late_copies(&self) {
         let late = self.state().late_until.saturating_sub(self.net.now());
         self.net.sleep(late).await;
-        self.audit().await;
-        self.state().is_audited = true;
     }
 
     /// Describes the work that remains after healing, if there is any.
     pub(super) fn pending_work(&self) -> Option<String> {
         let state = self.state();
-        if !state.are_signals_over {
+        if !state.are_signals_over && !self.has_connections() {
             return Some("U4: an element is not pushed, or its waiter sleeps".to_owned());
         }
         (!state.is_audited).then(|| "a unit has no end".to_owned())
@@ -143,7 +177,7 @@ impl Application {
         }
     }
 
-    /// Checks that the history has a serial order (U1, U2).
+    /// Checks that the history has a serial order (U1, U2, U7, U8).
     pub(super) fn check(&self) -> Result<(), String> {
         self.state().history.check()
     }

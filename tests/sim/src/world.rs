@@ -190,6 +190,7 @@ impl World {
             }
             self.on_event(event)?;
             self.run_relayed_calls();
+            self.run_connections()?;
             self.race_with_cut();
             if self
                 .healed

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::task::Poll;
@@ -73,6 +73,15 @@ impl Guard {
     /// bounds their number.
     pub fn handshakes_max(&self) -> usize {
         if self.has_tls() { usize::MAX } else { 1 }
+    }
+
+    /// Returns the session of a caller without TLS, for a connection that has no socket.
+    pub fn unencrypted_session(self: Arc<Guard>, address: SocketAddr) -> Session {
+        Session {
+            guard: self,
+            address,
+            caller: Caller::Unencrypted,
+        }
     }
 
     async fn run_handshake(&self, tcp: TcpStream) -> Result<(Stream, Caller), Denial> {

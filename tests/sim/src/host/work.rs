@@ -195,7 +195,7 @@ impl<S: StateMachine> Host<S> {
             Work::Job(job) => self.flush_for(context, job)?,
             Work::JobFlushed(Job::Install(install)) => self.install(context, *install)?,
             Work::JobFlushed(Job::Destroy(destroy)) => self.destroy(context, &destroy)?,
-            Work::Report | Work::Timer(_) => {}
+            Work::Report | Work::Timer(_) | Work::Poll => {}
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use tinykv_process::spawn::FatalHandler;
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
+use tinykv_redis::SimulatedServer;
 use tinykv_replica::{AdminAction, Event, RegionChange, StoreId};
 use tinykv_store::context::StoreContext;
 use tinykv_store::context::clock::PlacementClock;
@@ -62,7 +63,7 @@ const VERIFICATION: Schedule = Schedule {
 };
 
 /// The memory budget of the process.
-const MEMORY_BYTES: u64 = 1 << 30;
+pub(super) const MEMORY_BYTES: u64 = 1 << 30;
 
 /// The production tasks and services of a running store.
 pub(super) struct RunningStore {
@@ -70,6 +71,8 @@ pub(super) struct RunningStore {
     pub(super) reporting: RegionsContext,
     pub(super) services: Services,
     pub(super) platform: Arc<SimPlatform>,
+    /// The Redis server, once a client has connected.
+    pub(super) redis: Option<Arc<SimulatedServer>>,
     /// The failure that requires the process to exit permanently.
     failure: Arc<Mutex<Option<Failure>>>,
     reach: Reachability,
@@ -160,6 +163,7 @@ impl RunningStore {
             services: Services::new(calls, &reporting, options, Arc::clone(&running.tails)),
             reporting,
             platform,
+            redis: None,
             failure,
             reach: Reachability::default(),
             connected: BTreeSet::new(),

@@ -1,5 +1,6 @@
 //! The tellers' interface to the simulator: requests to stores, timestamps and timers.
 
+use std::any::Any;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 
 use super::super::client::{Asked, AttemptId, Packet, ReplicaChoice};
 use crate::envelope::CLUSTER;
+use crate::units::AcceptedSocket;
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -49,6 +51,8 @@ pub(crate) enum Syscall {
         Box<ArchiveRecordRequest>,
         oneshot::Sender<Result<Bytes, Failure>>,
     ),
+    /// Connects to the Redis port of a random store.
+    Connect(AcceptedSocket, oneshot::Sender<()>),
     Sleep(Duration, oneshot::Sender<()>),
     Spawn(Task),
 }
@@ -163,6 +167,10 @@ impl Net {
 
     pub(crate) async fn sleep(&self, time: Duration) {
         self.invoke(|done| Syscall::Sleep(time, done)).await;
+    }
+
+    pub(crate) async fn connect(&self, socket: AcceptedSocket) {
+        self.invoke(|done| Syscall::Connect(socket, done)).await;
     }
 
     /// Requests a new timestamp from placement, retrying until it gets one.
@@ -426,6 +434,17 @@ impl Net {
         R: Ask + Into<Asked>,
     {
         wire::verdict::<R>(self.round_trip(target, request).await?)
+    }
+
+    /// Like `send_once`, for a request of any type.
+    pub(crate) async fn send_any(
+        &self,
+        target: &Target,
+        request: Asked,
+    ) -> Result<Box<dyn Any + Send>, Failure> {
+        let packet = request.packet(self.next_attempt_id(), wire::context(target, CLUSTER));
+        let (to, method) = (StoreId(target.peer.store.0), packet.method);
+        method.verdict(&self.exchange_bytes(to, target.timeout, packet).await?)
     }
 
     /// Like `send_once`, but leaves a region error or a refusal in the response.

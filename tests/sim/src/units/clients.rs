@@ -8,10 +8,10 @@ use tinykv_machine::probe;
 use tinykv_types::call::{Request, Response, Wait, Waiter, WaiterId};
 use tinykv_types::unit::{Ending, Grants};
 
-use super::Application;
 use super::calls::{Pipeline, Watch};
 use super::commands::{KEYS, SECRET, SHARED_KEYS, SIGNALS, read};
 use super::model::plain_reply;
+use super::{Application, Scenario};
 
 impl Application {
     /// Makes random calls until the faults are healed.
@@ -19,7 +19,7 @@ impl Application {
         while !self.net.is_closing() {
             self.pause(60).await;
             match self.net.random_below(30) {
-                _ if self.races_pages => Box::pin(self.race_pages()).await,
+                _ if self.scenario == Scenario::PageRaces => Box::pin(self.race_pages()).await,
                 0..3 => self.watch_and_execute().await,
                 3 => {
                     let command = self.pick(&[

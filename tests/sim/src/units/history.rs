@@ -25,7 +25,7 @@ pub(super) struct Operation {
     pub(super) replies: Option<Vec<String>>,
     pub(super) begin: Duration,
     pub(super) end: Duration,
-    /// Whether this must follow the operation recorded before it, which is of the same call.
+    /// Whether this must follow the operation recorded before it, which is of the same call or pipeline.
     pub(super) follows: bool,
 }
 

@@ -2,15 +2,18 @@
 //!
 //! A reply is the line of its scalars, and an error is its code. Regions have their own times, so the
 //! model has no clock: a key or field with an expiry may vanish before any unit, and stays away.
-//! `RAWDELETE` and `EXPORT` stand for raw deletes and for backups.
+//! `RAWDELETE` and `EXPORT` stand for raw deletes and for backups. `WATCH` has an id, and the
+//! `UNCHANGED` of its transaction replies whether the key has been written since.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// The commands that change nothing.
-pub(super) const READS: [&str; 6] = ["GET", "LRANGE", "ZRANGE", "HMGET", "HLEN", "EXPORT"];
+pub(super) const READS: [&str; 9] = [
+    "GET", "MGET", "EXISTS", "TOUCH", "LRANGE", "ZRANGE", "HMGET", "HLEN", "EXPORT",
+];
 
-const NIL: &str = "nil";
+pub(super) const NIL: &str = "nil";
 const WRONG_TYPE: &str = "WRONGTYPE";
 
 /// The state of all keys. It borrows its words from the commands.
@@ -19,6 +22,8 @@ pub(super) struct Model<'a> {
     values: BTreeMap<&'a str, Rc<Value<'a>>>,
     /// The keys, and the fields of keys, that have an expiry.
     volatile: BTreeSet<(&'a str, Option<&'a str>)>,
+    /// The key and id of each watch whose key is unchanged.
+    watches: BTreeSet<(&'a str, &'a str)>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -75,12 +80,24 @@ impl<'a> Model<'a> {
 
     /// Executes a command, and returns its reply.
     pub(super) fn execute(&mut self, words: &[&'a str]) -> String {
+        self.end_watches(words);
         let reply = self.command(words).unwrap_or_else(str::to_owned);
         self.remove_empty();
         reply
     }
 
+    /// Ends the watches of the keys that a connection's command is about to write.
+    fn end_watches(&mut self, words: &[&'a str]) {
+        self.watches.retain(|(key, _)| match words {
+            ["SET" | "INCR" | "HSET", written, ..] => written != key,
+            ["MSET", pairs @ ..] => !pairs.contains(key),
+            ["DEL" | "UNLINK", keys @ ..] => !(keys.contains(key) && self.values.contains_key(key)),
+            _ => true,
+        });
+    }
+
     fn expire(&mut self, key: &'a str, field: Option<&'a str>) {
+        self.watches.retain(|(watched, _)| *watched != key);
         self.volatile.remove(&(key, field));
         match (self.values.get_mut(key).map(Rc::make_mut), field) {
             (Some(Value::Hash(fields)), Some(field)) => drop(fields.remove(field)),
@@ -138,7 +155,15 @@ impl<'a> Model<'a> {
                 .map_or(Vec::new(), |it| it.elements())
                 .join(" "),
             ["INCR", key] => self.increment(key)?.to_string(),
-            ["DEL", key] => flag(self.remove(key)),
+            ["WATCH", key, id] => {
+                self.watches.insert((key, id));
+                "OK".to_owned()
+            }
+            ["UNCHANGED", key, id] => flag(self.watches.remove(&(key, id))),
+            [
+                name @ ("MSET" | "MGET" | "DEL" | "UNLINK" | "EXISTS" | "TOUCH"),
+                ref rest @ ..,
+            ] => self.command_on_keys(name, rest)?,
             ["RAWDELETE", ref keys @ ..] => {
                 self.values.retain(|key, _| !keys.contains(key));
                 "OK".to_owned()
@@ -170,6 +195,27 @@ impl<'a> Model<'a> {
                 self.hash_command(name, key, rest)?
             }
             _ => self.list_command(words)?,
+        })
+    }
+
+    fn command_on_keys(&mut self, name: &str, words: &[&'a str]) -> CommandResult<String> {
+        let keys = words.iter().copied();
+        Ok(match name {
+            "MSET" => {
+                for [key, value] in words.as_chunks().0 {
+                    self.command(&["SET", key, value])?;
+                }
+                "OK".to_owned()
+            }
+            "MGET" => line(keys.map(|key| match self.values.get(key).map(|it| &**it) {
+                Some(Value::String(text)) => text.as_str(),
+                _ => NIL,
+            })),
+            "DEL" | "UNLINK" => keys.filter(|key| self.remove(key)).count().to_string(),
+            _ => {
+                let existing = keys.filter(|key| self.values.contains_key(key));
+                existing.count().to_string()
+            }
         })
     }
 

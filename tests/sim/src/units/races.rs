@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Application;
 use super::calls::Pipeline;
 use super::commands::read;
+use super::{Application, Scenario};
 
 impl Application {
     /// Overwrites a key that a script has read.
@@ -20,7 +20,7 @@ impl Application {
 
     /// Returns the home key and the paged key of [`Application::race_pages`], if this seed runs it.
     pub(crate) fn raced_keys(&self) -> Option<[&'static str; 2]> {
-        self.races_pages.then_some(["queue", "fields"])
+        (self.scenario == Scenario::PageRaces).then_some(["queue", "fields"])
     }
 
     /// Rewrites a key's pages just before another region's leader locks and reads them.

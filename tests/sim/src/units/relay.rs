@@ -33,6 +33,12 @@ impl Application {
         let mut is_answered_late = false;
         match command.operation {
             _ if self.net.is_closing() => {}
+            // Connections need many transactions that meet, so none of theirs stalls for long.
+            _ if self.has_connections() => {
+                if self.net.chance(4) {
+                    self.pause(10).await;
+                }
+            }
             // A commit takes this way only if its coordinator has lost the record's region.
             Operation::Locking(Locking::Commit { owner, .. }) if self.net.chance(2) => {
                 if self.net.chance(2) {
@@ -76,7 +82,8 @@ impl Application {
     where
         R: Ask + Clone + Into<Asked> + Send + 'static,
     {
-        let attempt = move |target| self.send_copy(target, request.clone(), BREAK_ONE_IN);
+        let break_one_in = BREAK_ONE_IN * if self.has_connections() { 10 } else { 1 };
+        let attempt = move |target| self.send_copy(target, request.clone(), break_one_in);
         self.net
             .retry(Access::Read, KeyView::Raw, key, limit, attempt)
             .await

@@ -18,7 +18,7 @@ use super::super::placement::{Contacts, Member};
 use super::super::setup::Setup;
 use super::super::store::{FIRST_STORE, Store, store_id};
 use super::super::transactions::Bank;
-use super::super::units::{self, UnitSettings};
+use super::super::units::{self, Scenario, UnitSettings};
 use super::super::workload::{self, Keys};
 use super::accidents::Accidents;
 use super::bootstrap::{BootstrapState, Ids};
@@ -214,8 +214,12 @@ impl World {
             store.host.config.observe_writes = true;
         }
         self.keys = units::KEYS.map(str::to_owned).into();
-        let races_pages = focus == Some(Focus::LaggingCoordinator);
-        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units(races_pages));
+        let scenario = match focus {
+            Some(Focus::LaggingCoordinator) => Scenario::PageRaces,
+            Some(Focus::Contention | Focus::Outages) => Scenario::Connections,
+            _ => Scenario::Calls,
+        };
+        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units(scenario));
         self
     }
 }
@@ -243,6 +247,7 @@ fn bank(focus: Option<Focus>, clients: &[Client], keys: &[String], random: Prng)
 
 fn fault_plan(focus: Option<Focus>, plot: Option<Plot>, random: Prng) -> Plan {
     match (focus, plot) {
+        (Some(focus @ Focus::Outages), _) => Plan::of_kinds(focus.faults().to_vec(), random),
         (Some(focus), _) => Plan::frequent(focus.faults(), random),
         (_, Some(plot)) => Plan::of_kinds(plot.faults(), random),
         _ => Plan::generate(random),

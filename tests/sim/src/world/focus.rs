@@ -38,13 +38,18 @@ pub(super) enum Focus {
     LaggingFollower,
     /// Each store and member in turn loses its volume.
     Wipes,
+    /// Redis connections compete for a few keys, while their regions change.
+    Contention,
+    /// The stores of Redis connections and the leaders of their keys stop, crash and lose their links.
+    Outages,
 }
 
 /// Returns whether the seed's clients send Redis's commands.
 pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
     match seed % (2 * SEEDS_PER_FOCUS) {
         _ if !profile.expects_full_coverage() => false,
-        17 | 33 | 37 | 62 | 87 => true,
+        17 | 25 | 33 | 37 | 47 | 62 | 87 => true,
+        75 | 97 => seed >= GATE_SEEDS,
         12 if has_lagging_coordinator(seed) => true,
         11 | 12 | 23 | 61 | 67 | 73 | 83 => seed >= GATE_SEEDS,
         _ => false,
@@ -132,6 +137,8 @@ impl Focus {
             5 => Some(Focus::LaggingFollower),
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
+            25 if has_units(seed, profile) => Some(Focus::Contention),
+            47 if has_units(seed, profile) => Some(Focus::Outages),
             40 => Some(Focus::SnapshotAfterSplit),
             44 if has_wipes(seed) => Some(Focus::Wipes),
             49 => Some(Focus::Succession),
@@ -139,7 +146,7 @@ impl Focus {
         }
     }
 
-    /// Returns `size` with three stores, which all regions share, and the regions that the race needs.
+    /// Returns `size` with the regions that the race needs. Most races get three stores, which all share.
     pub(super) fn resize(self, size: Size) -> Size {
         let (members, regions_max) = match self {
             // Timestamps need placement. With two regions, each merge involves the chased key.
@@ -150,6 +157,7 @@ impl Focus {
             Focus::LaggingFollower => (1, 4),
             Focus::Succession => (1, 1),
             Focus::Wipes => (3, 4),
+            Focus::Contention | Focus::Outages => (1, 6),
         };
         let members_max = match self {
             // One replacement at a time. A third process could lose every member that it knows, and
@@ -157,12 +165,17 @@ impl Focus {
             Focus::Succession => 2,
             _ => size.members_max,
         };
+        let (stores, first_regions) = match self {
+            // With a fourth store, some connections have no replica of a key.
+            Focus::Contention | Focus::Outages => (size.stores.min(4), 3),
+            _ => (3, 1),
+        };
         Size {
-            stores: 3,
+            stores,
             members,
             members_max,
             keys_multiplier: 1,
-            first_regions: 1,
+            first_regions,
             regions_max,
             ..size
         }
@@ -187,6 +200,21 @@ impl Focus {
             ],
             Focus::LaggingCoordinator => &["split", "transfer_leader", "heal"],
             Focus::Wipes => &["split", "split", "merge", "transfer_leader", "crash"],
+            Focus::Contention => &["split", "merge", "transfer_leader", "move_peer"],
+            Focus::Outages => &[
+                "pause",
+                "pause",
+                "crash",
+                "crash",
+                "partition",
+                "heal",
+                "heal",
+                "split",
+                "merge",
+                "transfer_leader",
+                "transfer_leader",
+                "move_peer",
+            ],
             Focus::Succession => &["add_member", "remove_member", "remove_member"],
             Focus::DeposedCoordinator => &[
                 "transfer_leader",

@@ -7,6 +7,7 @@ use tinykv_proto::pdpb;
 use tinykv_replica::{AdminAction, Region};
 
 use super::super::event::SimEvent;
+use super::super::host::Work;
 use super::super::placement::{Question, lookup_response};
 use super::super::transactions::{Bank, Syscall};
 use super::World;
@@ -53,6 +54,26 @@ impl World {
             });
             self.maybe_depose_coordinator();
             self.maybe_cut_off_coordinator();
+        }
+    }
+
+    /// Runs the bank and the stores in turn until all are blocked, if the seed has Redis connections. They
+    /// wake each other's tasks without an event.
+    pub(super) fn run_connections(&mut self) -> Result<(), String> {
+        let application = self.bank.as_ref().and_then(|it| it.application.as_ref());
+        if !application.is_some_and(|it| it.has_connections()) {
+            return Ok(());
+        }
+        let now = self.context.now();
+        loop {
+            self.with_bank(|_| {});
+            let mut stores = self.stores.iter();
+            let awake = stores.find(|it| it.is_awake() && it.host.computer.paused_until <= now);
+            let Some((at, life)) = awake.map(|it| (it.host.id, it.host.life)) else {
+                return Ok(());
+            };
+            self.work(at, life, Work::Poll)?;
+            self.run_relayed_calls();
         }
     }
 
@@ -121,6 +142,11 @@ impl World {
                 };
                 let told = lookup_response(self.find_newest_region(holds), key_view);
                 let _gave_up_waiting = done.send(told);
+            }
+            Syscall::Connect(socket, done) => {
+                let index = self.context.random.below(self.stores.len() as u64);
+                self.stores[index as usize].accept(socket);
+                let _gave_up_waiting = done.send(());
             }
             Syscall::Regions(done) => drop(done.send(self.list_regions())),
             Syscall::ArchiveRecord(call, request, done) => {

@@ -61,3 +61,41 @@ fn an_expired_field_does_not_return() {
     assert!(!has_order(&[set, persist("1"), gone]));
     assert!(!has_order(&[set, gone, (5, 6, "HMGET a f", "x")]));
 }
+
+#[test]
+fn a_command_on_several_keys_is_never_mixed_with_another() {
+    let ends_with = |values| {
+        has_order(&[
+            (0, 2, "MSET a x b x", "OK"),
+            (1, 2, "MSET a y b y", "OK"),
+            (3, 4, "MGET a b", values),
+        ])
+    };
+    assert_eq!(["x x", "y y", "x y"].map(ends_with), [true, true, false]);
+}
+
+#[test]
+fn a_lost_pipeline_leaves_a_prefix() {
+    let ends_with = |values| {
+        has_order(&[
+            (0, 1, "SET a x", "?"),
+            (0, 1, "SET b x", "?"),
+            (2, 3, "MGET a b", values),
+        ])
+    };
+    let states = ["nil nil", "x nil", "x x", "nil x"];
+    assert_eq!(states.map(ends_with), [true, true, true, false]);
+}
+
+#[test]
+fn a_watch_ends_with_any_write_of_its_key() {
+    let holds_after = |commands, replies| {
+        has_order(&[
+            (0, 1, "WATCH a id", "OK"),
+            (2, 3, commands, replies),
+            (4, 5, "UNCHANGED a id", "1"),
+        ])
+    };
+    assert!(holds_after("DEL a; SET b x", "0; OK"));
+    assert!(!holds_after("SET a x; DEL a", "OK; 1"));
+}
