@@ -22,6 +22,7 @@ mod load;
 mod many_regions;
 mod newcomer;
 mod offline;
+mod order;
 mod portable;
 mod redis_limits;
 mod security;
