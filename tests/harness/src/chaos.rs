@@ -57,7 +57,7 @@ use ctl::Ctl;
 use fleet::{Fleet, STORES};
 use load::{DISK_FULL, History, Load, PARTS, probe_key, split_keys};
 use nemesis::{FaultContext, FaultStats, Victims};
-use redis_client::{PYTHON_VARIABLE, RedisClient, TRANSFERS};
+use redis_client::{ORDER, PYTHON_VARIABLE, RedisClient, TRANSFERS};
 use serializability::Serializability;
 use tellers::Tellers;
 use topology::Topology;
@@ -281,7 +281,7 @@ impl Run<'_> {
         let tellers = Tellers::start(&placements, 0, &mut self.random).await?;
         let serializability =
             Box::pin(Serializability::start(&placements, 0, &mut self.random)).await?;
-        let transfers = self.start_transfers()?;
+        let redis_clients = self.start_redis_clients()?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
         let succeeded_min = time.as_secs() * SUCCEEDED_PER_SECOND_MIN;
@@ -293,9 +293,9 @@ impl Run<'_> {
         load.stop(&placements).await?;
         let transactions = Box::pin(tellers.stop(&placements)).await?;
         let serializable = Box::pin(serializability.stop(&placements)).await?;
-        let transfers = match transfers {
-            Some(transfers) => Some(transfers.stop().await?),
-            None => None,
+        let (transfers, pipelines) = match redis_clients {
+            Some([transfers, order]) => (Some(transfers.stop().await?), Some(order.stop().await?)),
+            None => (None, None),
         };
         let operations = self.history.operations();
         let feeds = tokio::try_join!(copier.stop(Writers::Stopped), Box::pin(auditor.stop()));
@@ -314,6 +314,7 @@ impl Run<'_> {
             transactions,
             serializable,
             transfers,
+            pipelines,
             copy,
             audit,
             changes,
@@ -325,16 +326,18 @@ impl Run<'_> {
         })
     }
 
-    /// Starts the transfers by redis-py. Reports a skip and returns `None` if Python is not configured.
-    fn start_transfers(&self) -> Result<Option<RedisClient>, String> {
+    /// Starts the transfers and the pipelines by redis-py. Reports a skip and returns `None` if Python is not
+    /// configured.
+    fn start_redis_clients(&self) -> Result<Option<[RedisClient; 2]>, String> {
         if std::env::var_os(PYTHON_VARIABLE).is_none() {
             let reason = format!("{PYTHON_VARIABLE} is not set");
-            crate::skip("transfers by redis-py", &reason);
+            crate::skip("transfers and pipelines by redis-py", &reason);
             return Ok(None);
         }
         let stores = self.fleet.cluster.resp().iter();
         let urls = Vec::from_iter(stores.map(|address| format!("redis://{address}")));
-        RedisClient::start(TRANSFERS, &urls).map(Some)
+        let start = |source| RedisClient::start(source, &urls);
+        Ok(Some([start(TRANSFERS)?, start(ORDER)?]))
     }
 
     /// Injects faults for `time`. Then continues, up to a limit, until every required fault has

@@ -26,6 +26,7 @@ pub(super) struct Evidence {
     pub(super) transactions: u64,
     pub(super) serializable: u64,
     pub(super) transfers: Option<u64>,
+    pub(super) pipelines: Option<u64>,
     pub(super) copy: CopyReport,
     pub(super) audit: AuditReport,
     pub(super) allocations: AllocationStats,
@@ -60,6 +61,8 @@ pub struct Report {
     /// Number of cross-region `MULTI` transfers, which preserved the total balance. `None` if
     /// redis-py is unavailable.
     pub transfers: Option<u64>,
+    /// Number of pipelines across regions, which took effect in order. `None` if redis-py is unavailable.
+    pub pipelines: Option<u64>,
     /// The copy of the raw keys that was kept by their feed.
     pub copy: CopyReport,
     /// The audit of the transactional keys' feed.
@@ -99,6 +102,7 @@ pub(super) fn check_run(evidence: Evidence) -> Result<Report, String> {
         transactions: evidence.transactions,
         serializable: evidence.serializable,
         transfers: evidence.transfers,
+        pipelines: evidence.pipelines,
         copy: evidence.copy,
         audit: evidence.audit,
         longest_gap_ms: longest_gap(operations).as_millis() as u64,
@@ -118,6 +122,11 @@ pub(super) fn check_run(evidence: Evidence) -> Result<Report, String> {
     if report.transactions == 0 || report.transfers == Some(0) {
         return Err(format!(
             "no transaction was committed, so nothing was shown\n{report}"
+        ));
+    }
+    if report.pipelines == Some(0) {
+        return Err(format!(
+            "no pipeline succeeded, so nothing was shown\n{report}"
         ));
     }
     for what in evidence.nemesis.required_counters() {
@@ -164,6 +173,11 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "  {transactions} transactions isolated; {transfers} transfers by MULTI kept the sum"
+        )?;
+        let pipelines = self.pipelines.unwrap_or(0);
+        writeln!(
+            f,
+            "  {pipelines} pipelines kept their order, beside atomic MSET, MGET and DEL"
         )?;
         writeln!(
             f,

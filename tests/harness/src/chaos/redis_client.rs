@@ -12,6 +12,9 @@ pub(super) const PYTHON_VARIABLE: &str = "TINYKV_TEST_PYTHON";
 /// Transfers between raw keys in different regions, which must preserve the total.
 pub(super) const TRANSFERS: &str = include_str!("transfers.py");
 
+/// Pipelines and commands on several keys, which must be ordered and atomic across regions (U1, U7).
+pub(super) const ORDER: &str = include_str!("order.py");
+
 /// The running program. Dropping it kills the program.
 pub(super) struct RedisClient(Child);
 
