@@ -22,7 +22,7 @@ use super::client::{Packet, ProposedWrites};
 use super::envelope::{Envelope, HelloCache, round_trip};
 use super::faults::Fault;
 use super::feeds::{Feeds, Source};
-use super::host::Work;
+use super::host::{Leases, Work};
 use super::identities::Identities;
 use super::invariants::Invariants;
 use super::network::Network;
@@ -231,8 +231,7 @@ pub(super) struct Context {
     pub(super) units: Option<UnitSettings>,
     /// Whether the stores run short of memory, and take few calls for a backlog.
     pub(super) has_tight_limits: bool,
-    /// Whether stores and members have `lease-reads = "on"`.
-    pub(super) has_leases: bool,
+    pub(super) leases: Leases,
     /// Whether logs record the end of each sync. Otherwise they act as if that write always failed.
     pub(super) records_watermarks: bool,
     /// The sizes of disks and keys, if the seed limits them.
@@ -263,7 +262,7 @@ impl Context {
             relayed_calls: Vec::new(),
             units: None,
             has_tight_limits: false,
-            has_leases: false,
+            leases: Leases::Off,
             records_watermarks: false,
             capacities: None,
             feeds: None,
@@ -436,7 +435,7 @@ impl Context {
         }
     }
 
-    /// Sends a store's questions and answers for reads at followers.
+    /// Sends a process's questions and answers that confirm reads.
     pub(super) fn send_read_messages(
         &mut self,
         from: StoreId,

@@ -53,6 +53,7 @@ use super::store::FIRST_STORE;
 pub(super) use clock::Clock;
 pub(super) use computer::Computer;
 pub(super) use frame::Frame;
+pub(super) use questions::Leases;
 pub(super) use shards::Shards;
 pub(super) use volume::Volume;
 

@@ -20,6 +20,7 @@ use durable::Durable;
 pub(super) use durable::{Promise, RecoveredLog};
 use heartbeats::Heartbeats;
 use losses::WarnedLoss;
+pub(super) use placement::Floor;
 use placement::Placement;
 use raw_locks::RawLocks;
 use rounds::Rounds;

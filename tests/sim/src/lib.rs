@@ -48,8 +48,8 @@
 //! acknowledged, so these errors may cause only a delay. Any other sync failure ends the process
 //! and marks its replicas as damaged.
 //!
-//! A third of the seeds have `lease-reads = "on"`. In the others, a machine may stop together with its
-//! clocks (`world/stops`).
+//! A third of the seeds have `lease-reads = "on"` in some or all processes. In the others, a machine
+//! may stop together with its clocks (`world/stops`).
 //!
 //! Messages to stores are delivered by address. A store may return at another address, and its old
 //! one may go to another store or cluster (`addresses`). Hosts may vanish without resetting their

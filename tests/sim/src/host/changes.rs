@@ -198,6 +198,10 @@ impl<S: StateMachine> Host<S> {
             .rounds
             .on_lease(self.id, lease, configuration, applied)?;
         let until = invariants.support.on_lease(lease)?.min(END_OF_RUN);
+        // A lease outlasts a stop of its clock, so no read may trust it then.
+        if !self.computer.clock.stopped_until().is_zero() {
+            return Ok(());
+        }
         let until = self.computer.clock.true_instant(until);
         invariants.on_lease(context.schedule.now(), self.id, &state.region, until)
     }

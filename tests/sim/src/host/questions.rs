@@ -1,9 +1,29 @@
-//! Carries the questions and answers for reads at followers, as the transport does.
+//! Carries the questions and answers that confirm reads, as the transport does.
 
+use std::sync::Arc;
+
+use tinykv_node::regions::directory::Directory;
 use tinykv_replica::{ReadMessage, StateMachine, StoreId};
 
 use super::Host;
 use crate::event::Context;
+
+/// The processes that have `lease-reads = "on"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leases {
+    Off,
+    /// Every other store and member, as while the setting changes.
+    Mixed,
+    On,
+}
+
+impl Leases {
+    /// Returns an empty directory with the setting of this process.
+    pub(super) fn directory<S: StateMachine>(self, process: StoreId) -> Arc<Directory> {
+        let is_on = self == Leases::On || self == Leases::Mixed && process.0.is_multiple_of(2);
+        Arc::new(Directory::new::<S>().with_lease_reads(is_on))
+    }
+}
 
 impl<S: StateMachine> Host<S> {
     pub(crate) fn send_questions(&self, context: &mut Context) {

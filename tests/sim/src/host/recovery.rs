@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, GroupRecovery, Recovery};
-use tinykv_node::regions::directory::Directory;
 use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
@@ -116,7 +115,7 @@ impl<S: StateMachine> Host<S> {
             noticed_at: Duration::ZERO,
             regions: BTreeMap::new(),
             reads: BTreeMap::new(),
-            directory: Arc::new(Directory::new::<S>()),
+            directory: context.leases.directory::<S>(self.id),
             leads: BTreeMap::new(),
             outcomes: Vec::new(),
             changed: Vec::new(),

@@ -14,15 +14,18 @@ use tinykv_replica::{PeerRole, Region, RegionEpoch, StoreId};
 /// A record of the ids, timestamps and regions that placement has served.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    /// An id above all allocated ids.
-    next_id: u64,
-    last_timestamp: Option<(Term, Timestamp)>,
+    ids: Numbers,
+    timestamps: Numbers,
+    /// The term of the last timestamps.
+    timestamp_term: Option<Term>,
     /// The last timestamp allocated while the leader knew the time: its term, its physical
     /// milliseconds, and the leader's monotonic clock reading.
     paced: Option<(Term, u64, Duration)>,
     /// The arrival time of each timestamp response, and the largest timestamp received until then.
     received: Vec<(u64, u64)>,
     leaderships: u64,
+    /// The member that has most recently begun to lead.
+    leader: Option<StoreId>,
     /// Whether a promotion may make the timestamps skip ahead.
     pub(crate) may_skip: bool,
     /// The epoch at which each region was last returned to a caller.
@@ -31,38 +34,89 @@ pub(crate) struct Placement {
     routes: BTreeMap<StoreId, BTreeMap<GroupId, RegionEpoch>>,
 }
 
-impl Placement {
-    /// Checks that ids increase in allocation order (M9). This implies that no id is reused, and
-    /// that a newer peer has a higher id than an older one, which M7 relies on.
-    pub(crate) fn on_ids(&mut self, ids: Range<u64>) -> Result<(), String> {
-        if ids.start < self.next_id {
-            return Err(format!(
-                "M9: ids {ids:?} are handed out after others below {}",
-                self.next_id
-            ));
-        }
-        self.next_id = ids.end;
-        Ok(())
+/// The history of placement at one time. A response must be newer than it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Floor {
+    leaderships: u64,
+    id: u64,
+    timestamp: u64,
+}
+
+/// The ranges of numbers that were served, as the end of each by its start.
+#[derive(Debug, Default)]
+struct Numbers(BTreeMap<u64, u64>);
+
+impl Numbers {
+    /// Returns the number above all that were served.
+    fn end(&self) -> u64 {
+        self.0.last_key_value().map_or(0, |(_, end)| *end)
     }
 
-    /// Checks that timestamps increase, even across leader changes (M9). Returns whether the term
-    /// differs from that of the previous timestamps.
+    /// Adds a range. Returns whether all its numbers are new, and none is below `floor`.
+    fn add(&mut self, range: Range<u64>, floor: u64) -> bool {
+        let before = self.0.range(..range.end).next_back();
+        let is_new = before.is_none_or(|(_, end)| *end <= range.start);
+        self.0.insert(range.start, range.end);
+        is_new && range.start >= floor
+    }
+}
+
+impl Placement {
+    /// Returns the history so far.
+    pub(crate) fn floor(&self) -> Floor {
+        Floor {
+            leaderships: self.leaderships,
+            id: self.ids.end(),
+            timestamp: self.timestamps.end(),
+        }
+    }
+
+    /// Returns the floor for a member's response to a call that arrived at `arrival`.
+    ///
+    /// That is the whole history, unless another member has begun to lead since. A majority may have
+    /// confirmed the call before that, and its response then need only follow its arrival.
+    pub(crate) fn floor_for(&self, member: StoreId, arrival: Floor) -> Floor {
+        if self.leaderships > arrival.leaderships && self.leader != Some(member) {
+            arrival
+        } else {
+            self.floor()
+        }
+    }
+
+    /// Checks that ids are new, and increase (M9). A newer peer therefore has a higher id than an older
+    /// one, which M7 relies on.
+    pub(crate) fn on_ids(&mut self, ids: Range<u64>, floor: Floor) -> Result<(), String> {
+        if self.ids.add(ids.clone(), floor.id) {
+            return Ok(());
+        }
+        Err(format!(
+            "M9: ids {ids:?} are handed out again, or after others below {}",
+            floor.id
+        ))
+    }
+
+    /// Checks that timestamps are new, and increase even across leader changes (M9). Returns whether the
+    /// term differs from that of the previous timestamps.
     pub(crate) fn on_timestamps(
         &mut self,
         term: Term,
         last: Timestamp,
         count: u32,
+        floor: Floor,
     ) -> Result<bool, String> {
         let first = last.version() - u64::from(count - 1);
-        let before = self.last_timestamp.replace((term, last));
-        match before {
-            Some((of, served)) if served.version() >= first => Err(format!(
-                "M9: term {term} serves timestamps from {first} to {last:?} after term {of} \
-                 served {served:?}"
-            )),
-            Some((of, _)) => Ok(of != term),
-            None => Ok(false),
+        if !self
+            .timestamps
+            .add(first..last.version() + 1, floor.timestamp)
+        {
+            return Err(format!(
+                "M9: term {term} serves timestamps from {first} to {last:?} again, or after others \
+                 below {}",
+                floor.timestamp
+            ));
         }
+        let before = self.timestamp_term.replace(term);
+        Ok(before.is_some_and(|it| it != term))
     }
 
     /// Checks that a leader's timestamps advance at most 5 % faster than its monotonic clock,
@@ -119,13 +173,18 @@ impl Placement {
     }
 
     /// Counts a new leadership, and returns whether there was an earlier one.
-    pub(crate) fn on_leadership(&mut self) -> bool {
+    pub(crate) fn on_leadership(&mut self, member: StoreId) -> bool {
+        self.leader = Some(member);
         self.leaderships += 1;
         self.leaderships > 1
     }
 
-    /// Checks that the epoch returned for a region never decreases (M8).
-    pub(crate) fn on_region_served(&mut self, region: &Region) -> Result<(), String> {
+    /// Checks that the epoch returned for a region never decreases (M8). A response that a new leader
+    /// has overtaken has no place in that order.
+    pub(crate) fn on_region_served(&mut self, region: &Region, floor: Floor) -> Result<(), String> {
+        if floor.leaderships < self.leaderships {
+            return Ok(());
+        }
         let shown = self.served_epochs.entry(region.id).or_insert(region.epoch);
         if region.epoch.is_behind(*shown) {
             return Err(format!(

@@ -8,6 +8,7 @@ use tinykv_proto::{pdpb, placement};
 use tinykv_raft::{GroupId, Term};
 
 use super::super::event::Context;
+use super::super::invariants::Floor;
 use super::member::Member;
 use super::{GROUP, Reply};
 
@@ -23,7 +24,7 @@ impl Member {
             life.last_led_term = term;
             life.ended = 0;
             context.trace(format_args!("member {id} leads placement in {term:?}"));
-            if context.invariants.placement.on_leadership() {
+            if context.invariants.placement.on_leadership(id) {
                 context.report.probe("placement_failover");
             }
         }
@@ -97,8 +98,17 @@ impl Member {
         }
     }
 
-    /// Checks a response before it is sent.
-    pub(super) fn check(&self, context: &mut Context, reply: &Reply) -> Result<(), String> {
+    /// Checks a response before it is sent. `arrival` is the history when its call arrived.
+    pub(super) fn check(
+        &self,
+        context: &mut Context,
+        reply: &Reply,
+        arrival: Floor,
+    ) -> Result<(), String> {
+        let floor = context
+            .invariants
+            .placement
+            .floor_for(self.host.id, arrival);
         match reply {
             Reply::Order(order) => self.check_order(context, order),
             Reply::SplitIds(response) => {
@@ -107,19 +117,21 @@ impl Member {
                     ids.flat_map(|it| it.new_peer_ids.iter().copied().chain([it.new_region_id]));
                 let (first, last) = (ids.clone().min(), ids.max());
                 match first.zip(last) {
-                    Some((first, last)) => context.invariants.placement.on_ids(first..last + 1),
+                    Some((first, last)) => {
+                        context.invariants.placement.on_ids(first..last + 1, floor)
+                    }
                     None => Ok(()),
                 }
             }
             Reply::FreshId(response) => context
                 .invariants
                 .placement
-                .on_ids(response.id..response.id + 1),
+                .on_ids(response.id..response.id + 1, floor),
             Reply::Region(response) => match &response.region {
                 Some(region) => context
                     .invariants
                     .placement
-                    .on_region_served(&region_from_proto(region)?),
+                    .on_region_served(&region_from_proto(region)?, floor),
                 None => Ok(()),
             },
             Reply::GivenUp(response) => {
@@ -171,6 +183,7 @@ impl Member {
         response: &pdpb::TsoResponse,
         term: Option<Term>,
         knows_time: bool,
+        arrival: Floor,
     ) -> Result<(), String> {
         let last = response.timestamp.unwrap_or_default();
         let last = Timestamp {
@@ -184,11 +197,9 @@ impl Member {
             .invariants
             .placement
             .check_timestamp_rate(term, last, now)?;
-        if context
-            .invariants
-            .placement
-            .on_timestamps(term, last, response.count)?
-        {
+        let placement = &mut context.invariants.placement;
+        let floor = placement.floor_for(self.host.id, arrival);
+        if placement.on_timestamps(term, last, response.count, floor)? {
             context.report.probe("timestamp_after_failover");
         }
         Ok(())

@@ -16,7 +16,6 @@ use tinykv_placement::rebuild::Plan;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::Role;
 use tinykv_process::process::Stop;
-use tinykv_proto::pdpb;
 use tinykv_proto::placement::JoinResponse;
 use tinykv_raft::Term;
 use tinykv_replica::{AdminAction, Event, Factory, Region, StoreId};
@@ -24,6 +23,7 @@ use tokio::sync::mpsc;
 
 use super::super::event::{Caller, Context, PlacementCall, SimEvent};
 use super::super::host::{Host, HostError, Work};
+use super::super::invariants::Floor;
 use super::super::observed_machine::ObservedMachine;
 use super::super::process::{AnyHost, Process};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
@@ -68,11 +68,23 @@ pub(super) struct RunningCore {
 
 /// The result of one of the core's tasks.
 pub(super) enum TaskResult {
+    /// A message on a stream of heartbeats.
     Reply(Caller, u64, Box<Reply>),
-    /// Allocated timestamps, and the leader's term and whether it knew the time when it allocated them.
-    Timestamps(Caller, u64, pdpb::TsoResponse, (Option<Term>, bool)),
+    Response(Box<Response>),
     /// The process must exit.
     Failure(Failure),
+}
+
+/// The response to a call.
+pub(super) struct Response {
+    to: Caller,
+    call: u64,
+    reply: Reply,
+    /// Placement's history when the call arrived.
+    arrival: Floor,
+    /// The term in which the member led when it responded, and whether it knew the time.
+    term: Option<Term>,
+    knows_time: bool,
 }
 
 impl Member {
@@ -243,18 +255,24 @@ impl Member {
         {
             match said {
                 TaskResult::Reply(to, call, reply) => {
-                    self.check(context, &reply).map_err(HostError::Violation)?;
+                    let now = context.invariants.placement.floor();
+                    self.check(context, &reply, now)
+                        .map_err(HostError::Violation)?;
                     context.send_from_placement(self.host.id, to, call, *reply);
                 }
-                TaskResult::Timestamps(to, call, response, (term, knows_time)) => {
-                    self.check_timestamps(context, &response, term, knows_time)
-                        .map_err(HostError::Violation)?;
-                    context.send_from_placement(
-                        self.host.id,
-                        to,
-                        call,
-                        Reply::Timestamps(response),
-                    );
+                TaskResult::Response(it) => {
+                    let checked = match &it.reply {
+                        Reply::Timestamps(timestamps) => self.check_timestamps(
+                            context,
+                            timestamps,
+                            it.term,
+                            it.knows_time,
+                            it.arrival,
+                        ),
+                        reply => self.check(context, reply, it.arrival),
+                    };
+                    checked.map_err(HostError::Violation)?;
+                    context.send_from_placement(self.host.id, it.to, it.call, it.reply);
                 }
                 TaskResult::Failure(failure) => {
                     context.trace(format_args!("member {} leaves: {failure}", self.host.id));
@@ -289,22 +307,23 @@ impl Member {
         };
         header.cluster_id = self.state.read().cluster_id().unwrap_or(0);
         let (service, answers) = (life.service.clone(), life.answers.clone());
+        let arrival = context.invariants.placement.floor();
         match question {
             Question::RegionHeartbeat(request) => {
                 let task = life.streams.send(from, request, header, service, answers);
                 task.into_iter().for_each(|task| life.runtime.spawn(task));
             }
             question => life.runtime.spawn(async move {
-                let said = match answer(&service, from, header, question).await {
-                    Reply::Timestamps(it) => TaskResult::Timestamps(
-                        from,
-                        call,
-                        it,
-                        (service.leadership().map(|it| it.term), service.knows_time()),
-                    ),
-                    reply => TaskResult::Reply(from, call, Box::new(reply)),
+                let reply = answer(&service, from, header, question).await;
+                let response = Response {
+                    to: from,
+                    call,
+                    reply,
+                    arrival,
+                    term: service.leadership().map(|it| it.term),
+                    knows_time: service.knows_time(),
                 };
-                send_result(&answers, said);
+                send_result(&answers, TaskResult::Response(Box::new(response)));
             }),
         }
         self.run(context)
@@ -335,12 +354,15 @@ impl Member {
         self.run(context)
     }
 
-    /// Returns this member's routes, if it is certain to be the leader at this moment.
-    pub(crate) fn routes(&self, context: &Context) -> Option<Vec<Region>> {
+    /// Returns the term in which this member believes that it leads.
+    pub(crate) fn led_term(&self, context: &Context) -> Option<Term> {
         set_clocks(context, &self.host);
         self.host.running.as_ref()?;
-        self.life.as_ref()?.service.leadership()?;
-        Some(self.state.read().routes().regions().cloned().collect())
+        Some(self.life.as_ref()?.service.leadership()?.term)
+    }
+
+    pub(crate) fn routes(&self) -> Vec<Region> {
+        self.state.read().routes().regions().cloned().collect()
     }
 }
 

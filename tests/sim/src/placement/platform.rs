@@ -1,11 +1,11 @@
-//! The simulated platform under a member's core. The simulator updates its clocks and lease before
+//! The simulated platform under a member's core. The simulator updates its clocks before
 //! polling the core, and collects its syscalls afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_env::{Env, SimEnv};
-use tinykv_node::regions::directory::{Directory, RegionView};
+use tinykv_node::regions::directory::Directory;
 use tinykv_placement::core::{Platform, PlatformFuture};
 use tinykv_placement::machine::Machine;
 use tinykv_placement::readiness::SupportedVersions;
@@ -18,7 +18,8 @@ use tinykv_proto::placement::{
 };
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{
-    AdminAction, AdminRequest, BirthParams, Command, Event, GroupStatus, Outcome, Proposal, StoreId,
+    AdminAction, AdminRequest, BirthParams, Command, Event, GroupStatus, Outcome, Proposal,
+    ReadRequest, StoreId,
 };
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
@@ -63,13 +64,24 @@ impl Platform for SimPlatform {
         self.syscalls.sleep(time)
     }
 
-    fn peer(&self) -> Option<Arc<RegionView>> {
-        Some(self.directory.group(GROUP)?.view())
+    fn directory(&self) -> &Directory {
+        &self.directory
     }
 
-    fn lease(&self) -> Option<(Term, Duration)> {
-        let lease = self.directory.group(GROUP)?.lease().load()?;
-        Some((lease.term, lease.valid_until.get()))
+    fn send_questions(&self) {
+        self.syscalls.push(Syscall::SendQuestions);
+    }
+
+    fn read_index(&self, deadline: Duration) -> PlatformFuture<'_, Outcome<Applied>> {
+        self.syscalls.request(move |waiter| {
+            Event::Read(ReadRequest {
+                group: GROUP,
+                peer: None,
+                epoch: None,
+                deadline,
+                waiter,
+            })
+        })
     }
 
     fn watch_peer(&self) -> watch::Receiver<()> {

@@ -22,7 +22,7 @@ pub(crate) enum Syscall<S: StateMachine> {
     Sleep(Duration, oneshot::Sender<()>),
     /// Posts an event to the shard.
     Post(Event),
-    /// Sends the queued questions for reads at followers.
+    /// Sends the queued questions that confirm reads.
     SendQuestions,
     /// Inspects the shard.
     Inspect(Inspector<S>),

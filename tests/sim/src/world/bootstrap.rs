@@ -146,7 +146,8 @@ impl World {
         });
         self.bootstrap.commands = commands;
         let reserved = FIRST_STORE..FIRST_STORE + u64::from(BOOTSTRAP_IDS);
-        self.context.invariants.placement.on_ids(reserved)
+        let placement = &mut self.context.invariants.placement;
+        placement.on_ids(reserved, placement.floor())
     }
 
     /// Sends the next bootstrap command to placement, or resends it after a timeout.

@@ -42,8 +42,9 @@ impl World {
         let drill = Drill::for_seed(seed, setup, &mut random);
         let network_drill = NetworkDrill::of(seed, setup);
         let (rot_drill, tail_drill) = (RotDrill::of(seed, setup), TailDrill::of(seed, setup));
-        let has_disk_drill = rot_drill.is_some() || tail_drill.is_some();
-        let is_drill = drill.is_some() || has_disk_drill || network_drill.is_some();
+        let pin_drill = PinDrill::of(seed, setup);
+        let is_drill = drill.is_some() || rot_drill.is_some() || tail_drill.is_some();
+        let is_drill = is_drill || network_drill.is_some() || pin_drill.is_some();
         let has_sites = focus::has_sites(seed, setup.profile);
         let is_drill = is_drill || has_sites || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
@@ -67,7 +68,6 @@ impl World {
         }
         let plot = Plot::of(seed, setup.profile);
         size = plot.map_or(size, |it| it.resize(size, &mut random));
-        let has_archive = focus::has_archive(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
         if focus::needs_placement(seed, setup.profile) || rebuild.is_some() {
             size = size.with_placement();
@@ -83,7 +83,7 @@ impl World {
         let has_bank = !members.is_empty()
             && !is_drill
             && plot.is_none_or(Plot::keeps_all_writes)
-            && (has_archive || random.chance(2));
+            && (focus::has_archive(seed, setup.profile) || random.chance(2));
         let races_regions = focus == Some(Focus::CommitAfterMerge);
         let bank = (has_bank || races_regions).then(|| bank(focus, &clients, &keys, random.fork()));
         let mut workload = workload::generate(&kinds, clients.len(), &mut random);
@@ -139,7 +139,7 @@ impl World {
 
     /// Switches on the leases and the logs' records of their syncs, if the seed has them.
     fn with_settings(mut self, seed: u64) -> World {
-        self.context.has_leases = focus::has_leases(seed);
+        self.context.leases = focus::leases(seed);
         self.context.records_watermarks =
             self.tail_drill.is_some() || focus::records_watermarks(seed);
         self

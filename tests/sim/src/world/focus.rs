@@ -4,6 +4,7 @@
 //! of timing can remove it from a batch. A focused seed has only the faults that its race needs, and
 //! has them often. Its checks are those of every other seed.
 
+use super::super::host::Leases;
 use super::super::programs::Program;
 use super::super::setup::Profile;
 use super::size::Size;
@@ -102,9 +103,13 @@ pub(super) fn reads_at_followers(seed: u64) -> bool {
     seed % 4 == 1 || seed % SEEDS_PER_FOCUS == 5
 }
 
-/// Returns whether the seed's processes have `lease-reads = "on"`.
-pub(super) fn has_leases(seed: u64) -> bool {
-    seed.is_multiple_of(3)
+/// Returns the processes that trust their leases. Some do in a third of the seeds.
+pub(super) fn leases(seed: u64) -> Leases {
+    match seed % 9 {
+        0 | 6 => Leases::On,
+        3 => Leases::Mixed,
+        _ => Leases::Off,
+    }
 }
 
 /// Returns whether the seed's stores are overloaded.

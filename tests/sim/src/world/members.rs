@@ -235,11 +235,7 @@ impl World {
     /// Returns whether a member's disk may lose acknowledged data. The other members must form a
     /// quorum without it, and none of them may be about to leave.
     pub(super) fn may_member_lose_data(&self, at: StoreId) -> bool {
-        let serving = self
-            .members
-            .iter()
-            .find(|it| it.routes(&self.context).is_some());
-        let Some(serving) = serving else {
+        let Some(serving) = self.placement_leader() else {
             return false;
         };
         let Some(region) = serving.host.region(GROUP).map(|state| &state.region) else {
@@ -259,10 +255,7 @@ impl World {
 
     /// Returns a reason that the membership has not converged, if any.
     pub(super) fn membership_problem(&self) -> Option<String> {
-        let serving = self
-            .members
-            .iter()
-            .find(|it| it.routes(&self.context).is_some())?;
+        let serving = self.placement_leader()?;
         let region = &serving.host.region(GROUP)?.region;
         let state = serving.state.read();
         if !self.is_membership_stable(&state, region) {

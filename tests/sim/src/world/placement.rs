@@ -16,11 +16,18 @@ use super::super::placement::{Member, Question, Reply, request};
 use super::{World, index_of};
 
 impl World {
-    /// Returns a member that is certain to be placement's leader.
+    /// Returns placement's leader. A deposed or paused one may still believe that it leads, and is left out.
+    pub(super) fn placement_leader(&self) -> Option<&Member> {
+        let now = self.context.now();
+        let active = self
+            .living_members()
+            .filter(|it| it.host.computer.paused_until <= now);
+        let leaders = active.filter_map(|it| Some((it.led_term(&self.context)?, it)));
+        Some(leaders.max_by_key(|(term, _)| *term)?.1)
+    }
+
     pub(super) fn serving_member(&self) -> Option<StoreId> {
-        let mut members = self.living_members();
-        let serving = members.find(|member| member.routes(&self.context).is_some());
-        serving.map(|member| member.host.id)
+        self.placement_leader().map(|it| it.host.id)
     }
 
     pub(super) fn on_placement_call(&mut self, asked: PlacementCall) -> Result<(), String> {
@@ -251,8 +258,7 @@ impl World {
 
     /// Returns a reason that placement has not converged, if any.
     pub(super) fn placement_problem(&self, regions: &[Region]) -> Option<String> {
-        let mut members = self.living_members();
-        let Some(routes) = members.find_map(|member| member.routes(&self.context)) else {
+        let Some(routes) = self.placement_leader().map(Member::routes) else {
             return Some("nobody leads placement".to_owned());
         };
         let is_outdated = routes != regions;

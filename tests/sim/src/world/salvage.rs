@@ -96,9 +96,7 @@ impl World {
 
     /// Returns the regions that have no majority without the lost stores, as `status` shows them.
     fn regions_without_majority(&self) -> BTreeSet<GroupId> {
-        let routes = self
-            .living_members()
-            .find_map(|it| it.routes(&self.context));
+        let routes = self.placement_leader().map(|it| it.routes());
         let has_majority = |region: &Region| {
             let is_there = |id| {
                 region

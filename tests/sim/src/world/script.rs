@@ -115,8 +115,7 @@ impl World {
                     return Err(format!(
                         "liveness: {step:?} has no end; the regions are {:?}, and placement has {:?}",
                         self.newest_regions().values(),
-                        self.living_members()
-                            .find_map(|it| it.routes(&self.context))
+                        self.placement_leader().map(|it| it.routes())
                     ));
                 }
                 if waited >= FAULT_TIME_MAX

@@ -9,6 +9,7 @@ use tinykv_replica::StoreId;
 
 use super::World;
 use crate::event::SimEvent;
+use crate::host::Leases;
 
 /// One in this many pauses leaves the clocks running, although the seed could stop them.
 const PLAIN_PAUSE_ONE_IN: u64 = 4;
@@ -17,7 +18,7 @@ impl World {
     /// Pauses a process, usually with its clocks. Returns whether it is running.
     pub(super) fn pause(&mut self, at: StoreId, duration: Duration) -> bool {
         let now = self.context.now();
-        let may_stop = !self.context.has_leases && self.setup.allows("stopped_clock");
+        let may_stop = self.context.leases == Leases::Off && self.setup.allows("stopped_clock");
         let (host, context) = self.host_and_context(at);
         let is_running = host.is_running();
         let computer = host.computer();
