@@ -100,8 +100,8 @@ pub async fn decide_raw(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Deci
     let call = async |command: Locking| {
         let key = command.keys()[0].clone();
         let request = RawLockingRequest {
-            context: None,
             command: Operation::Locking(command).encode(),
+            ..RawLockingRequest::default()
         };
         let response = leaders.call_raw(key, request, CALL_TIMEOUT).await;
         Answer::decode(&response.expect("a leader answers").answer).expect("an answer")

@@ -37,8 +37,10 @@ use tinykv_env::Prng;
 use tinykv_isolation::history::History;
 use tinykv_keys::KeyView;
 use tinykv_proto::store::{
-    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+    RawLockingRequest, RawLockingResponse, RawReadStoredRequest, RawReadStoredResponse,
+    RawUnitsRequest, RawUnitsResponse, RawValidateRequest, RawValidateResponse,
 };
+use tinykv_replica::StoreId;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
@@ -266,6 +268,18 @@ impl Bank {
                 RelayedCall::Transactional(key, call, done) => {
                     relay(net.call_as_store(&text(&key), *call), done).await
                 }
+                RelayedCall::ReadStored(key, request, done) => {
+                    net.maybe_delay().await;
+                    let call = net.call_with_view(KeyView::Raw, key, *request);
+                    relay(call.map(Result::ok), done).await
+                }
+                RelayedCall::Validate(store, key, request, limit, done) => {
+                    net.maybe_delay().await;
+                    relay(net.read_at(store, key, *request, limit), done).await
+                }
+                RelayedCall::CountByRegion(keys, done) => {
+                    relay(net.count_by_region(&keys).map(Some), done).await
+                }
                 RelayedCall::Pages(key, request, limit, done)
                     if let Some(application) = &application =>
                 {
@@ -288,8 +302,8 @@ impl Bank {
                 // finish its work.
                 RelayedCall::Raw(..) if !net.is_closing() && net.chance(30) => {}
                 RelayedCall::Raw(key, request, _, done) => {
-                    // Meanwhile the sweeper takes the transaction's earlier locks.
-                    if is_further_lock(&request) && !net.is_closing() && net.chance(8) {
+                    // Meanwhile the sweeper takes the transaction's other locks.
+                    if is_lock(&request) && !net.is_closing() && net.chance(16) {
                         net.sleep(Duration::from_millis(800 + net.random_below(500)))
                             .await;
                     }
@@ -416,6 +430,19 @@ pub(super) enum RelayedCall {
         Duration,
         oneshot::Sender<RawUnitsResponse>,
     ),
+    ReadStored(
+        Bytes,
+        Box<RawReadStoredRequest>,
+        oneshot::Sender<RawReadStoredResponse>,
+    ),
+    Validate(
+        StoreId,
+        Bytes,
+        Box<RawValidateRequest>,
+        Duration,
+        oneshot::Sender<RawValidateResponse>,
+    ),
+    CountByRegion(Vec<Bytes>, oneshot::Sender<Vec<usize>>),
 }
 
 /// Runs a call and forwards its response. Cancels the call if the store stops waiting.
@@ -435,10 +462,10 @@ pub(super) fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn is_further_lock(request: &RawLockingRequest) -> bool {
+fn is_lock(request: &RawLockingRequest) -> bool {
     let command = Command::decode(&request.command).expect("what was encoded can be decoded");
     matches!(
         command.operation,
-        tinykv_command::Operation::Locking(Locking::Lock { .. })
+        tinykv_command::Operation::Locking(Locking::TryLock { .. })
     )
 }

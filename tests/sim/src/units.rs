@@ -87,6 +87,8 @@ struct State {
     late_until: Duration,
     /// The commits that wait for a rollback to race with.
     held_commits: BTreeMap<Owner, oneshot::Sender<()>>,
+    /// The time at which each transaction first asked for locks.
+    first_locks: BTreeMap<Owner, Duration>,
     /// The primary key of a transaction whose coordinator is about to lose its region.
     deposed: Option<Bytes>,
     /// Whether the last signal was pushed and popped.

@@ -170,6 +170,8 @@ methods!(
     Together: store::RawWriteRequest,
     Transact: store::RawTransactRequest,
     Locking: store::RawLockingRequest,
+    ReadStored: store::RawReadStoredRequest,
+    Validate: store::RawValidateRequest,
     Units: store::RawUnitsRequest,
     TransactionGet: kvrpcpb::GetRequest,
     TransactionScan: kvrpcpb::ScanRequest,

@@ -23,7 +23,8 @@ use tinykv_node::transport::{StoreRegistry, Unreachable};
 use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::store::{
-    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+    RawLockingRequest, RawLockingResponse, RawReadStoredRequest, RawReadStoredResponse,
+    RawUnitsRequest, RawUnitsResponse, RawValidateRequest, RawValidateResponse,
 };
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
@@ -576,6 +577,38 @@ impl ClusterCalls for SimPlatform {
         Box::pin(self.relay_call(deadline, move |done| {
             RelayedCall::Pages(key, Box::new(request), limit, done)
         }))
+    }
+
+    fn read_stored(
+        &self,
+        key: Bytes,
+        request: RawReadStoredRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawReadStoredResponse>> {
+        Box::pin(self.relay_call(deadline, |done| {
+            RelayedCall::ReadStored(key, Box::new(request), done)
+        }))
+    }
+
+    fn validate_at(
+        &self,
+        store: StoreId,
+        key: Bytes,
+        request: RawValidateRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawValidateResponse>> {
+        let limit = deadline.saturating_sub(self.env.now());
+        Box::pin(self.relay_call(deadline, move |done| {
+            RelayedCall::Validate(store, key, Box::new(request), limit, done)
+        }))
+    }
+
+    fn count_by_region(
+        &self,
+        keys: Vec<Bytes>,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<Vec<usize>>> {
+        Box::pin(self.relay_call(deadline, |done| RelayedCall::CountByRegion(keys, done)))
     }
 
     /// Does nothing, because the next failed call switches to another member.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::Error;
 use tinykv_client::retry::{Access, Call, Failure, LookupFailure, Step, Target};
-use tinykv_client::routing::{Point, Route, Routes};
+use tinykv_client::routing::{self, Point, Route, Routes};
 use tinykv_client::wire::{self, Ask};
 use tinykv_env::Prng;
 use tinykv_keys::KeyView;
@@ -32,6 +32,10 @@ const TIMESTAMP_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Maximum delay of a duplicated request, in milliseconds.
 const LATE_MS_MAX: u64 = 4_000;
+
+/// One in this many calls of [`Net::maybe_delay`] waits, for up to `DELAY_US_MAX`.
+const DELAY_ONE_IN: u64 = 4;
+const DELAY_US_MAX: u64 = 20_000;
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -169,6 +173,14 @@ impl Net {
         self.invoke(|done| Syscall::Sleep(time, done)).await;
     }
 
+    /// Sometimes waits for a few round trips, so that writes fall between the parts of a read.
+    pub(crate) async fn maybe_delay(&self) {
+        if self.chance(DELAY_ONE_IN) {
+            let delay = Duration::from_micros(self.random_below(DELAY_US_MAX));
+            self.sleep(delay).await;
+        }
+    }
+
     pub(crate) async fn connect(&self, socket: AcceptedSocket) {
         self.invoke(|done| Syscall::Connect(socket, done)).await;
     }
@@ -300,6 +312,55 @@ impl Net {
             } = &mut *self.state();
             replicas.direct(&mut call, &routes[view], &point);
         }
+        self.drive(call, key_view, key, attempt).await
+    }
+
+    /// Sends a read of a raw key to this store's replica, and otherwise to the leader.
+    pub(super) async fn read_at<R>(
+        &self,
+        store: StoreId,
+        key: Bytes,
+        request: R,
+        limit: Duration,
+    ) -> Option<R::Response>
+    where
+        R: Ask + Clone + Into<Asked>,
+    {
+        let (point, seed) = (Point::At(key.clone()), self.random_below(u64::MAX));
+        let mut call = Call::new(Access::Read, point, self.now(), limit, seed);
+        call.prefer_replica(routing::StoreId(store.0), Duration::ZERO);
+        let attempt = |target| {
+            let request = request.clone();
+            async move { self.send_once(&target, request).await }
+        };
+        self.drive(call, KeyView::Raw, key, attempt).await.ok()
+    }
+
+    /// Returns the lengths of the runs of sorted raw keys in one region. Like a stale cache, it sometimes
+    /// overlooks a bound.
+    pub(super) async fn count_by_region(&self, mut keys: &[Bytes]) -> Vec<usize> {
+        let mut counts = Vec::new();
+        while let Some(first) = keys.first() {
+            let count = match self.locate(KeyView::Raw, first).await {
+                Ok(route) if !self.chance(20) => {
+                    keys.partition_point(|key| route.contains(&Point::At(key.clone())))
+                }
+                _ => keys.len(),
+            };
+            counts.push(count);
+            keys = &keys[count..];
+        }
+        counts
+    }
+
+    async fn drive<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        mut call: Call,
+        key_view: KeyView,
+        key: Bytes,
+        attempt: impl Fn(Target) -> F,
+    ) -> Result<T, Error> {
+        let view = usize::from(key_view == KeyView::Raw);
         loop {
             let (now, step) = {
                 let state = self.state();

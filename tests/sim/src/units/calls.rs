@@ -191,8 +191,8 @@ impl Application {
         access: Access,
     ) -> Result<Response, Error> {
         let request = RawUnitsRequest {
-            context: None,
             request: request.encode(),
+            ..RawUnitsRequest::default()
         };
         let attempt = |target| self.send_copy(target, request.clone(), BREAK_ONE_IN);
         let limit = Duration::from_millis(self.pick(&[200, 500, 1_500]));

@@ -17,11 +17,6 @@ use tinykv_store::context::platform::{Platform, RegionAnswer, RegionCall};
 use crate::client::{Asked, key_of};
 use crate::transactions::Net;
 
-/// One in this many requests is delayed, by up to `DELAY_US_MAX`. Writes then fall between the parts of a
-/// read.
-const DELAY_ONE_IN: u64 = 4;
-const DELAY_US_MAX: u64 = 20_000;
-
 /// The network loses single messages, where a real connection would repeat them or break.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(700);
 
@@ -42,10 +37,7 @@ impl RawHost {
         target: &Target,
         request: Asked,
     ) -> Result<Box<dyn Any + Send>, Failure> {
-        if self.net.chance(DELAY_ONE_IN) {
-            let delay = Duration::from_micros(self.net.random_below(DELAY_US_MAX));
-            self.net.sleep(delay).await;
-        }
+        self.net.maybe_delay().await;
         let mut target = target.clone();
         if !self.net.is_closing() {
             target.timeout = target.timeout.min(ANSWER_TIME_MAX);
@@ -108,6 +100,9 @@ impl Host for RawHost {
                 RegionCall::RawUnits(it) => RegionAnswer::RawUnits(self.call(target, it).await?),
                 RegionCall::RawBatchGet(it) => {
                     RegionAnswer::RawBatchGet(self.call(target, it).await?)
+                }
+                RegionCall::RawValidate(it) => {
+                    RegionAnswer::RawValidate(self.call(target, it).await?)
                 }
                 RegionCall::RawBatchPut(it) => {
                     RegionAnswer::RawBatchPut(self.call(target, it).await?)

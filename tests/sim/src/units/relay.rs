@@ -34,11 +34,7 @@ impl Application {
         match command.operation {
             _ if self.net.is_closing() => {}
             // Connections need many transactions that meet, so none of theirs stalls for long.
-            _ if self.has_connections() => {
-                if self.net.chance(4) {
-                    self.pause(10).await;
-                }
-            }
+            _ if self.has_connections() => self.net.maybe_delay().await,
             // A commit takes this way only if its coordinator has lost the record's region.
             Operation::Locking(Locking::Commit { owner, .. }) if self.net.chance(2) => {
                 if self.net.chance(2) {
@@ -56,10 +52,7 @@ impl Application {
             Operation::Locking(Locking::Decide(_, Decision::Ask)) if self.net.chance(2) => {
                 self.pause(800).await
             }
-            Operation::Locking(Locking::TryLock { owner, .. }) if self.net.chance(2) => {
-                self.depose(owner).await
-            }
-            Operation::Locking(Locking::Lock { owner, .. }) if self.net.chance(20) => {
+            Operation::Locking(Locking::TryLock { owner, .. }) if self.should_depose(&owner) => {
                 self.depose(owner).await
             }
             _ if self.net.chance(40) => self.pause(300).await,
@@ -93,6 +86,13 @@ impl Application {
     /// Returns a key whose region should change its leader now.
     pub(crate) fn take_deposed(&self) -> Option<Bytes> {
         self.state().deposed.take()
+    }
+
+    /// Chooses the locks at which a coordinator loses its region. It prefers those of late keys.
+    fn should_depose(&self, owner: &Owner) -> bool {
+        let now = self.net.now();
+        let first = *self.state().first_locks.entry(owner.clone()).or_insert(now);
+        self.net.chance(if first < now { 2 } else { 20 })
     }
 
     async fn depose(&self, owner: Owner) {
