@@ -21,12 +21,12 @@ use crate::{LsmError, key};
 /// A stretch is subdivided if it holds more than `1 / SUBDIVISION_DIVISOR` of all bytes.
 const SUBDIVISION_DIVISOR: u64 = 64;
 
-/// The approximate amount of table data in a key range.
+/// The approximate amount of live data in a key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Size on disk, in bytes.
+    /// Size in bytes.
     pub bytes: u64,
-    /// The number of entries, counting every version and every delete of a key.
+    /// The number of keys.
     pub entries: u64,
 }
 
@@ -77,14 +77,14 @@ pub(crate) fn size_inside_with(
     to.saturating_sub(from)
 }
 
-/// Counts the values of `start..end` in a table. Meant for a range within one data block, which it reads.
-pub(crate) fn count_inside(
+/// Adds up the keys and values of `start..end` in a table. Meant for a range within one data block, which it reads.
+pub(crate) fn read_size_inside(
     file: &TableFile,
     start: &[u8],
     end: &[u8],
-) -> Result<Contents, LsmError> {
+) -> Result<u64, LsmError> {
     let mut entries = TableIter::new(file.table()?, ReadPolicy::Read);
-    let (mut contents, mut previous) = (Contents::default(), None);
+    let (mut bytes, mut previous) = (0, None);
     entries.seek(&key::encode_seek(start, key::SEQUENCE_MAX))?;
     while entries.valid() && key::user_key(entries.key()) < end {
         let user_key = key::user_key(entries.key());
@@ -92,26 +92,18 @@ pub(crate) fn count_inside(
         if previous.as_deref() != Some(user_key) {
             previous = Some(user_key.to_vec());
             if key::kind(entries.key()) != Some(key::Kind::Delete) {
-                contents.bytes += (user_key.len() + entries.value().len()) as u64;
-                contents.entries += 1;
+                bytes += (user_key.len() + entries.value().len()) as u64;
             }
         }
         entries.next()?;
     }
-    Ok(contents)
+    Ok(bytes)
 }
 
-/// See [`Lsm::approximate_contents`](crate::Lsm::approximate_contents).
-pub(crate) fn approximate_contents(version: &Version, start: &[u8], end: &[u8]) -> Contents {
-    let mut contents = Contents::default();
-    for (_, file) in version.files_in(start, end) {
-        let bytes = size_inside(file, start, end);
-        let (size, entries) = (file.weight().max(1), file.meta().entries);
-        let share = u128::from(entries) * u128::from(bytes) / u128::from(size);
-        contents.bytes += bytes;
-        contents.entries += u64::try_from(share).unwrap_or(entries);
-    }
-    contents
+/// See [`Lsm::approximate_size`](crate::Lsm::approximate_size).
+pub(crate) fn approximate_size(version: &Version, start: &[u8], end: &[u8]) -> u64 {
+    let files = version.files_in(start, end);
+    files.map(|(_, file)| size_inside(file, start, end)).sum()
 }
 
 fn is_outside(range: &KeyRange, start: &[u8], end: &[u8]) -> bool {
@@ -179,9 +171,8 @@ pub(crate) fn table_start_near_middle(
 ) -> Option<Bytes> {
     let last = version.level(version.level_count() - 1);
     let later = last[positions_in(last, start, end)].get(1..)?;
-    let total = approximate_contents(version, start, end).bytes;
-    let before =
-        |file: &TableFile| approximate_contents(version, start, &file.meta().range.start).bytes;
+    let total = approximate_size(version, start, end);
+    let before = |file: &TableFile| approximate_size(version, start, &file.meta().range.start);
     let at = later.partition_point(|it| before(it) < total / 2);
     let near = later[at.saturating_sub(1)..].iter().take(2);
     let (off, key) = near

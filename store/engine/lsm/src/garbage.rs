@@ -8,6 +8,7 @@
 //! Samples are drawn from the files and kept in memory. They only choose work, and never decide what
 //! is dropped.
 
+mod keys;
 mod ledger;
 mod overlaps;
 mod samples;
@@ -122,25 +123,22 @@ impl Lsm {
         self.inner.survey.ledger.dead_bytes() + self.inner.values.count_and_garbage().1
     }
 
-    /// Like [`Lsm::approximate_contents`], but without the known garbage. `end` must not be empty.
-    pub fn live_in_tables(&self, start: &Bytes, end: &Bytes) -> Contents {
+    /// Like [`Lsm::approximate_size`], but without the known garbage. `end` must not be empty.
+    pub fn live_in_tables(&self, start: &Bytes, end: &Bytes) -> u64 {
         let (state, range) = (
             self.inner.state(),
             KeyRange::half_open(start.clone(), end.clone()),
         );
-        let mut live = Contents::default();
-        for file in state.version.runs(&range).flatten() {
-            let bytes =
-                extent::size_inside(file, start, end) as f64 * file.samples.live_share(&range);
-            live.bytes += bytes as u64;
-            live.entries += (bytes * file.meta().entries as f64 / file.weight() as f64) as u64;
-        }
-        live
+        let live = |file: &TableFile| {
+            extent::size_inside(file, start, end) as f64 * file.samples.live_share(&range)
+        };
+        let files = state.version.runs(&range).flatten();
+        files.map(|file| live(file) as u64).sum()
     }
 
-    /// Returns what [`Lsm::live_in_tables`] misses: the keys in the tables where the range lies within
+    /// Returns what [`Lsm::live_in_tables`] misses: the bytes in the tables where the range lies within
     /// one data block. Reads those blocks, and leaves out any that it cannot read.
-    pub fn live_within_blocks(&self, start: &Bytes, end: &Bytes) -> Contents {
+    pub fn live_within_blocks(&self, start: &Bytes, end: &Bytes) -> u64 {
         let (state, range) = (
             self.inner.state(),
             KeyRange::half_open(start.clone(), end.clone()),
@@ -149,9 +147,9 @@ impl Lsm {
         let is_missed = |file: &TableFile| {
             file.samples.live_share(&range) > 0.0 && extent::size_inside(file, start, end) == 0
         };
-        let counts = files.filter(|file| is_missed(file));
-        counts
-            .filter_map(|file| extent::count_inside(file, start, end).ok())
+        let missed = files.filter(|file| is_missed(file));
+        missed
+            .filter_map(|file| extent::read_size_inside(file, start, end).ok())
             .sum()
     }
 

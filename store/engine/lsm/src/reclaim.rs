@@ -212,7 +212,7 @@ fn is_worth_flushing(state: &SuperVersion, inner: &Inner) -> bool {
         let Some(fragment) = fragments.next() else {
             return false;
         };
-        freed += extent::approximate_contents(&state.version, &fragment.start, &fragment.end).bytes;
+        freed += extent::approximate_size(&state.version, &fragment.start, &fragment.end);
     }
     true
 }

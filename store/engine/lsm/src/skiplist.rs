@@ -40,6 +40,9 @@ const HEIGHT_MAX: usize = 12;
 /// a hot key form long chains.
 const CHAIN_STEPS_MAX: usize = 6;
 
+/// Number of entries that [`Entry::thinned`] takes from a level before it climbs to the next.
+const SAMPLES_PER_LEVEL: usize = 128;
+
 /// A skip list with a hash index for point lookups.
 pub(crate) struct SkipList {
     /// The sentinel that precedes the first entry on every level. It has no key.
@@ -210,6 +213,19 @@ impl<'a> Entry<'a> {
 
     pub(crate) fn next(self) -> Option<Entry<'a>> {
         self.place.next(0).map(Entry::new)
+    }
+
+    /// Returns a sample of the entries from this one on, each with the number of entries that it stands for.
+    /// The sample gets sparser with the distance. It follows the upper levels, so sizes do not bias it.
+    pub(crate) fn thinned(self) -> impl Iterator<Item = (Entry<'a>, u64)> {
+        let (mut level, mut taken) = (0, 0);
+        std::iter::successors(Some((self, 1)), move |(entry, _)| {
+            taken += 1;
+            if taken >= SAMPLES_PER_LEVEL && entry.place.height() > level + 1 {
+                (level, taken) = (level + 1, 0);
+            }
+            Some((Entry::new(entry.place.next(level)?), 1 << (2 * level)))
+        })
     }
 }
 

@@ -19,6 +19,7 @@
 
 mod block;
 mod compress;
+mod counts;
 mod damage;
 mod filter;
 mod format;

@@ -26,7 +26,6 @@ use tinykv_sync::{ArcSwap, Condvar, Mutex};
 
 use crate::batch::{OriginId, WriteBatch};
 use crate::changes::Changes;
-use crate::extent::Contents;
 use crate::flushed::{FlushCursor, Flushed};
 use crate::garbage::Survey;
 use crate::job::{self, Job, Jobs};
@@ -302,14 +301,7 @@ impl Lsm {
     /// Returns the approximate size of `start..end` in tables, in bytes, excluding memtables. An
     /// empty `end` means no upper bound. May read index blocks. An unreadable table counts in full.
     pub fn approximate_size(&self, start: &[u8], end: &[u8]) -> u64 {
-        self.approximate_contents(start, end).bytes
-    }
-
-    /// Returns the approximate size and entry count of `start..end` in tables, including
-    /// overwritten versions and deletes. For a table that extends beyond the range, entries are
-    /// assumed to be distributed like its bytes.
-    pub fn approximate_contents(&self, start: &[u8], end: &[u8]) -> Contents {
-        extent::approximate_contents(&self.inner.state().version, start, end)
+        extent::approximate_size(&self.inner.state().version, start, end)
     }
 
     /// Returns the approximate number of memtable entries in `start..end` that are live.

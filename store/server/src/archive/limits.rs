@@ -98,7 +98,7 @@ async fn check(context: &StoreContext, service: &ArchiveService) -> Result<(), S
 
 fn measure(lsm: &Lsm, bounds: &Bounds<'_>, limit: u64) -> Result<Usage, ServeError> {
     let range = archive::range(bounds);
-    let bytes = lsm.live_in_tables(&range.start, &range.end).bytes
+    let bytes = lsm.live_in_tables(&range.start, &range.end)
         + lsm.live_in_memory(&range.start, &range.end).bytes;
     let (mut confirmed, needed) = (0, limit.min(CONFIRMED_BYTES_MAX));
     if bytes > limit {

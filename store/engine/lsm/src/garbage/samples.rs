@@ -1,5 +1,6 @@
 //! The sampled entries of one table, and their states.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -88,18 +89,23 @@ impl SampleCell {
 
     /// Returns the live share of a range. A range without samples is judged by its two neighbours.
     pub(super) fn live_share(&self, range: &KeyRange) -> f64 {
-        let Some(Samples {
-            entries, findings, ..
-        }) = self.0.get()
-        else {
-            return 1.0;
-        };
-        let mut from = entries.partition_point(|it| it.key < range.start);
-        let mut to = entries.partition_point(|it| !range.ends_before(&it.key));
-        if from >= to {
-            (from, to) = (from.saturating_sub(1), entries.len().min(from + 1));
-        }
-        share(&findings.lock().states[from..to], &[State::Live])
+        self.0.get().map_or(1.0, |it| {
+            share(&it.findings.lock().states[it.around(range)], &[State::Live])
+        })
+    }
+
+    /// Like [`SampleCell::live_share`], but leaves out the deletes.
+    pub(super) fn live_share_of_values(&self, range: &KeyRange) -> f64 {
+        self.0.get().map_or(1.0, |samples| {
+            let findings = samples.findings.lock();
+            let values = samples
+                .around(range)
+                .filter(|at| samples.entries[*at].value_bytes.is_some());
+            share(
+                &Vec::from_iter(values.map(|at| findings.states[at])),
+                &[State::Live],
+            )
+        })
     }
 
     pub(super) fn due_spans(&self, table: &KeyRange) -> Vec<DueSpan> {
@@ -218,6 +224,19 @@ impl Samples {
             },
             bytes_read,
         ))
+    }
+
+    /// Returns the positions of a range's samples, or else of its two neighbours.
+    fn around(&self, range: &KeyRange) -> Range<usize> {
+        let from = self.entries.partition_point(|it| it.key < range.start);
+        let to = self
+            .entries
+            .partition_point(|it| !range.ends_before(&it.key));
+        if from < to {
+            from..to
+        } else {
+            from.saturating_sub(1)..self.entries.len().min(from + 1)
+        }
     }
 
     fn bounds(&self, at: usize, table: &KeyRange) -> [Bytes; 2] {

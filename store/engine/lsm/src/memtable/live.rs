@@ -54,12 +54,15 @@ impl Memtable {
         if let Some(next) = entries.next() {
             let (sampled, weight) =
                 self.current_samples(|it| it >= key::user_key(next.key()) && is_inside(it));
-            let mut count = 0.0;
             for bytes in sampled.into_iter().filter(is_unexpired).map(size) {
                 live.bytes += weight * bytes / (bytes + ENTRY_OVERHEAD_BYTES);
-                count += weight as f64 / (bytes + ENTRY_OVERHEAD_BYTES) as f64;
             }
-            live.entries += count as u64;
+            // Those samples are drawn by size, so they may miss any number of small entries.
+            let counted = next
+                .thinned()
+                .take_while(|(it, _)| is_inside(key::user_key(it.key())))
+                .filter(|(it, _)| self.is_current(*it) && is_unexpired(it));
+            live.entries += counted.map(|(_, weight)| weight).sum::<u64>();
         }
         for table in self
             .tables()

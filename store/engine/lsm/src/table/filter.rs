@@ -11,6 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::PrefixRule;
 use crate::codec::{Malformed, Reader};
 
+/// Size of the fields before the fingerprints, in bytes.
+const HEADER_BYTES: usize = 20;
+
 /// A filter in memory.
 #[derive(Debug)]
 pub(crate) struct Filter {
@@ -33,7 +36,7 @@ pub(crate) fn build(mut hashes: Vec<u64>) -> Option<Vec<u8>> {
     if !hashes.iter().all(|hash| fuse.contains(hash)) {
         return None;
     }
-    let mut out = Vec::with_capacity(20 + fuse.fingerprints.len());
+    let mut out = Vec::with_capacity(HEADER_BYTES + fuse.fingerprints.len());
     out.extend_from_slice(&fuse.descriptor.seed.to_le_bytes());
     for field in [
         fuse.descriptor.segment_length,
@@ -44,6 +47,15 @@ pub(crate) fn build(mut hashes: Vec<u64>) -> Option<Vec<u8>> {
     }
     out.extend_from_slice(&fuse.fingerprints);
     Some(out)
+}
+
+/// Returns the approximate number of hashes that fill an encoded filter of this size. From 60 hashes on, a
+/// filter is at least three quarters full.
+pub(super) fn capacity(encoded_bytes: u32) -> f64 {
+    // The number of fingerprints for each hash falls slowly with the number of hashes.
+    let ratio = |hashes: f64| (0.875 + 0.25 * 1e6_f64.ln() / hashes.max(2.0).ln()).max(1.125);
+    let fingerprints = (encoded_bytes as usize).saturating_sub(HEADER_BYTES).max(1) as f64;
+    fingerprints / ratio(fingerprints / ratio(fingerprints))
 }
 
 impl Filter {

@@ -9,6 +9,7 @@ use tinykv_env::{Env, is_unreadable};
 
 use super::block::{Block, BlockIter};
 use super::compress::Codec;
+use super::counts::BlockCounts;
 use super::filter::{self, Filter};
 use super::format::{
     self, BLOCK_TRAILER_BYTES, FOOTER_BYTES, FORMAT_VERSION, Footer, FooterError, Handle,
@@ -90,6 +91,7 @@ pub(crate) struct Table {
     tag: u32,
     salt: u64,
     pub(super) top: TopIndex,
+    pub(super) counts: BlockCounts,
     /// Whether this handle has put index or filter partitions into the cache.
     has_cached: AtomicBool,
     tombstones: Arc<Fragments>,
@@ -142,6 +144,7 @@ impl Table {
             tag,
             salt: footer.salt,
             top: TopIndex::default(),
+            counts: BlockCounts::default(),
             has_cached: AtomicBool::new(false),
             tombstones: Arc::new(Fragments::default()),
             properties: Properties::default(),

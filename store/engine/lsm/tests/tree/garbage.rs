@@ -151,7 +151,7 @@ fn tables_shrink_to_the_live_data_after_any_mix_of_garbage() {
             "seed {seed}: {} for {live}",
             tree.stored()
         );
-        let estimate = tree.lsm.live_in_tables(&key(0), &key(2_000)).bytes as f64;
+        let estimate = tree.lsm.live_in_tables(&key(0), &key(2_000)) as f64;
         assert!(
             (0.85..1.2).contains(&(estimate / live)),
             "seed {seed}: {estimate} for {live}"
@@ -309,9 +309,14 @@ fn a_range_with_one_flushed_key_does_not_look_empty() {
     lsm.flush().expect("flush");
     for index in 0..600 {
         let (start, end) = (key(index), key(index + 1));
-        let counted = lsm.live_within_blocks(&start, &end);
-        if lsm.live_in_tables(&start, &end).bytes == 0 {
-            assert_eq!(counted.entries, u64::from(index % 2 == 0), "{index}");
+        let has_key = index % 2 == 0;
+        if lsm.live_in_tables(&start, &end) == 0 {
+            assert_eq!(lsm.live_within_blocks(&start, &end) > 0, has_key, "{index}");
         }
+        assert_eq!(
+            lsm.keys_in_tables(&[[start, end]]),
+            u64::from(has_key),
+            "{index}"
+        );
     }
 }

@@ -16,6 +16,7 @@ mod changes;
 mod compaction_filter;
 mod corruption;
 mod costs;
+mod counts;
 mod crash;
 mod export;
 mod faults;

@@ -19,7 +19,7 @@ use tinykv_machine::space;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_raft::GroupId;
-use tinykv_replica::{Region, RegionEpoch};
+use tinykv_replica::{KeyRange, Region, RegionEpoch};
 
 use super::{SplitError, SplitPoints, SplitReason};
 use crate::context::background::regions_between;
@@ -61,7 +61,8 @@ struct Measurement {
 }
 
 impl Sizes {
-    /// Returns a region's live contents, including memtables. May read index blocks.
+    /// Returns a region's live contents, including memtables. May read index blocks, and the data of a
+    /// small region.
     pub(crate) fn contents(&self, lsm: &Lsm, region: &Region, written: u64) -> Contents {
         let origin = OriginId(region.id.0);
         let flushed = lsm.flushed_of(origin);
@@ -69,7 +70,11 @@ impl Sizes {
         let in_memory = unflushed
             .iter()
             .flatten()
-            .map(|it| lsm.live_in_memory(&it.start, &it.end))
+            .map(|range| {
+                let Contents { bytes, entries } = lsm.live_in_memory(&range.start, &range.end);
+                let entries = if holds_keys(range) { entries } else { 0 };
+                Contents { bytes, entries }
+            })
             .sum();
         let known = self.known.lock().get(&region.id).copied();
         let current = known.filter(|it| {
@@ -112,18 +117,21 @@ impl Measurement {
             space::sized_ranges(region),
             lsm.flushed_of(OriginId(region.id.0)),
         );
-        let sum = |measure: fn(&Lsm, &Bytes, &Bytes) -> Contents| -> Contents {
+        let sum = |measure: fn(&Lsm, &Bytes, &Bytes) -> u64| -> u64 {
             ranges
                 .iter()
                 .map(|it| measure(lsm, &it.start, &it.end))
                 .sum()
         };
-        let unflushed_bytes = sum(|lsm, start, end| lsm.live_in_memory(start, end)).bytes;
-        let contents = match sum(Lsm::live_in_tables) {
+        let unflushed_bytes = sum(|lsm, start, end| lsm.live_in_memory(start, end).bytes);
+        let bytes = match sum(Lsm::live_in_tables) {
             // The estimate counts whole blocks, and a region with a few keys must not look empty.
-            Contents { bytes: 0, .. } => sum(Lsm::live_within_blocks),
+            0 => sum(Lsm::live_within_blocks),
             estimate => estimate,
         };
+        let of_keys = ranges.into_iter().filter(holds_keys);
+        let entries = lsm.keys_in_tables(&Vec::from_iter(of_keys.map(|it| [it.start, it.end])));
+        let contents = Contents { bytes, entries };
         Measurement {
             flushed,
             version: region.epoch.version,
@@ -132,6 +140,15 @@ impl Measurement {
             contents,
         }
     }
+}
+
+/// Returns whether an engine range has one entry for each user key. The other ranges hold old versions,
+/// locks and the parts of large values.
+fn holds_keys(range: &KeyRange) -> bool {
+    matches!(
+        Kind::of(&range.start),
+        Some(Kind::Raw | Kind::KeyspaceRaw | Kind::Newest)
+    )
 }
 
 /// Splits regions of at least `split_size` bytes until the store stops. If `split_size` is 0, only
