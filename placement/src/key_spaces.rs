@@ -6,11 +6,13 @@
 //!
 //! | first key | name |
 //! | --- | --- |
-//! | `r\x00\x00\x00` | raw keyspace DEFAULT |
-//! | `r\x00\x00\x01` | keys after r |
-//! | `x\x00\x00\x00` | txn keyspace DEFAULT |
-//! | `x\x00\x00\x01` | keys after x, Redis db 1-15 |
-//! | eight times `\xff` | highest keys |
+//! | `r\x00\x00\x00` | `<raw keyspace DEFAULT>` |
+//! | `r\x00\x00\x01` | `<fixed> r` |
+//! | `x\x00\x00\x00` | `<txn keyspace DEFAULT>` |
+//! | `x\x00\x00\x01` | `<fixed> x` |
+//! | eight times `\xff` | `<highest keys>` |
+//!
+//! The bound of a transactional key is encoded, and is named `<txn> KEY`.
 
 #[cfg(test)]
 mod tests;
@@ -18,8 +20,7 @@ mod tests;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use tinykv_keys::{
-    Bounds, Database, KeyspaceMode, bootstrap_edges, is_bootstrap_edge, keyspace_prefix,
-    memcomparable,
+    Database, KeyspaceMode, bootstrap_edges, is_bootstrap_edge, keyspace_prefix, memcomparable,
 };
 
 /// Maximum length of a key in a name. The rest is left out.
@@ -27,6 +28,7 @@ const KEY_BYTES_MAX: usize = 64;
 
 const RAW_KEYSPACE: &str = "raw keyspace DEFAULT";
 const TRANSACTIONAL_KEYSPACE: &str = "txn keyspace DEFAULT";
+const HIGHEST_KEYS: &str = "highest keys";
 
 /// The name of a region's bound.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -47,53 +49,46 @@ impl BoundName {
     }
 }
 
-/// Names the start and the end of a range of routing keys. An ordinary key needs no name.
+/// Names the start and the end of a range of routing keys. A raw key needs no name.
 pub fn name_bounds(start: &[u8], end: &[u8]) -> [Option<BoundName>; 2] {
-    let after_x = if contains_databases(start, end) {
-        "keys after x, Redis db 1-15"
-    } else {
-        "keys after x"
-    };
+    let fixed = |key: &[u8]| BoundName::new("fixed", key);
+    let edge = |space: &str| BoundName::new(space, b"");
     // An edge between a keyspace and the ordinary keys is named for the side that the range is on.
-    let starts = [
-        RAW_KEYSPACE,
-        "keys after r",
-        TRANSACTIONAL_KEYSPACE,
-        after_x,
-        "highest keys",
-    ];
-    let ends = [
-        "keys after r",
-        "end of keyspace",
-        "keys after x",
-        "end of keyspace",
-        "highest keys",
-    ];
-    [(start, starts), (end, ends)].map(|(bound, edge_names)| {
-        if !is_bootstrap_edge(bound) {
-            return name_in_keyspace(bound).or_else(|| name_in_database(bound));
-        }
-        let edges = bootstrap_edges();
-        let at = edges.iter().position(|it| it.as_bytes() == bound)?;
-        Some(BoundName::new(edge_names[at], b""))
-    })
-}
-
-/// Returns whether a range exists only for the key spaces: each bound is permanent, or repeats a
-/// placement rule's prefix in the keyspace. The first region is not such a range.
-pub fn is_built_in(start: &[u8], end: &[u8]) -> bool {
-    // A split at a key of the keyspace gives a whole encoding, and a rule only the beginning of one.
-    let is_automatic = |bound: &[u8]| {
-        is_bootstrap_edge(bound)
-            || (keyspace_of(bound).is_some() && !memcomparable::is_encoding(bound))
+    let start = match edge_number(start) {
+        None => name_key(start),
+        Some(0) => Some(edge(RAW_KEYSPACE)),
+        Some(1) => Some(fixed(b"r")),
+        Some(2) => Some(edge(TRANSACTIONAL_KEYSPACE)),
+        Some(3) => Some(fixed(b"x")),
+        Some(_) => Some(edge(HIGHEST_KEYS)),
     };
-    is_automatic(start) && (end.is_empty() || is_automatic(end))
+    let end = match edge_number(end) {
+        None => name_key(end),
+        Some(0) => Some(fixed(b"r")),
+        Some(2) => Some(fixed(b"x")),
+        Some(1 | 3) => Some(edge("end of keyspace")),
+        Some(_) => Some(edge(HIGHEST_KEYS)),
+    };
+    [start, end]
 }
 
-fn contains_databases(start: &[u8], end: &[u8]) -> bool {
-    let bounds = Bounds::new(start, end);
-    // The functions follow the last database.
-    bounds.contains_raw(Database::RESERVED) && bounds.contains_raw(Database::FUNCTIONS)
+/// Returns whether a range exists only for the key spaces, because both its bounds are permanent. The first
+/// region is not such a range.
+pub fn is_built_in(start: &[u8], end: &[u8]) -> bool {
+    is_bootstrap_edge(start) && (end.is_empty() || is_bootstrap_edge(end))
+}
+
+/// Returns the position of a permanent bound among all five.
+fn edge_number(bound: &[u8]) -> Option<usize> {
+    let edges = bootstrap_edges();
+    edges.iter().position(|it| it.as_bytes() == bound)
+}
+
+/// Names a bound that a split or a rule has made.
+fn name_key(bound: &[u8]) -> Option<BoundName> {
+    name_in_keyspace(bound)
+        .or_else(|| name_in_database(bound))
+        .or_else(|| Some(BoundName::new("txn", &memcomparable::decode_bound(bound)?)))
 }
 
 /// Returns the name of the keyspace that contains a bound, and the length of its prefix.
@@ -110,11 +105,7 @@ fn keyspace_of(bound: &[u8]) -> Option<(&'static str, usize)> {
 
 fn name_in_keyspace(bound: &[u8]) -> Option<BoundName> {
     let (space, prefix_bytes) = keyspace_of(bound)?;
-    let key = memcomparable::decode(bound).unwrap_or_else(|| {
-        // The beginning of an encoding has a marker after every eight bytes.
-        let groups = bound.chunks(9).flat_map(|it| it.iter().take(8));
-        groups.copied().collect()
-    });
+    let key = memcomparable::decode_bound(bound).unwrap_or_else(|| bound.to_vec());
     Some(BoundName::new(space, key.get(prefix_bytes..)?))
 }
 

@@ -1,4 +1,5 @@
-use tinykv_keys::bootstrap_regions;
+use proptest::prelude::*;
+use tinykv_keys::{KeySet, bootstrap_regions};
 
 use super::*;
 use crate::state::PlacementRule;
@@ -26,11 +27,11 @@ fn the_regions_of_a_new_cluster_have_names() {
     assert_eq!(
         bootstrap_regions().map(|it| describe(&it.start, &it.end)),
         [
-            "- to <keys after r>",
+            "- to <fixed>r",
             "<raw keyspace DEFAULT> to <end of keyspace>, built in",
-            "<keys after r> to <keys after x>, built in",
+            "<fixed>r to <fixed>x, built in",
             "<txn keyspace DEFAULT> to <end of keyspace>, built in",
-            "<keys after x, Redis db 1-15> to <highest keys>, built in",
+            "<fixed>x to <highest keys>, built in",
             "<highest keys> to -, built in",
         ]
     );
@@ -40,12 +41,12 @@ fn the_regions_of_a_new_cluster_have_names() {
 fn a_region_from_a_users_split_is_not_built_in() {
     let [_, after_r, keyspace, after_x, _] = bootstrap_edges().map(|it| it.into_bytes());
     let cart = memcomparable::encode(b"x\0\0\0carts/17");
-    assert_eq!(describe(&after_r, b"users"), "<keys after r> to -");
-    assert_eq!(describe(b"users", &keyspace), "- to <keys after x>");
-    assert_eq!(describe(&after_x, b"zebra"), "<keys after x> to -");
+    assert_eq!(describe(&after_r, b"users"), "<fixed>r to -");
+    assert_eq!(describe(b"users", &keyspace), "- to <fixed>x");
+    assert_eq!(describe(&after_x, b"zebra"), "<fixed>x to -");
     assert_eq!(
         describe(&memcomparable::encode(b"xylophone"), b""),
-        "- to -"
+        "<txn>xylophone to -"
     );
     assert_eq!(
         describe(&cart, &after_x),
@@ -54,13 +55,21 @@ fn a_region_from_a_users_split_is_not_built_in() {
 }
 
 #[test]
-fn a_rules_ranges_in_the_keyspace_are_built_in() {
+fn a_rules_ranges_have_its_prefix_and_are_not_built_in() {
     assert_eq!(
         describe_rule(b"shop/"),
         [
             "- to -",
-            "<raw keyspace DEFAULT>shop/ to <raw keyspace DEFAULT>shop0, built in",
-            "<txn keyspace DEFAULT>shop/ to <txn keyspace DEFAULT>shop0, built in",
+            "<raw keyspace DEFAULT>shop/ to <raw keyspace DEFAULT>shop0",
+            "<txn keyspace DEFAULT>shop/ to <txn keyspace DEFAULT>shop0",
+        ]
+    );
+    assert_eq!(
+        describe_rule(b"shop/acme/")[..3],
+        [
+            "- to -",
+            "<txn>shop/acme/ to <txn>shop/acme0",
+            "<raw keyspace DEFAULT>shop/acme/ to <raw keyspace DEFAULT>shop/acme0",
         ]
     );
 }
@@ -79,4 +88,24 @@ fn the_keys_of_redis_databases_have_names() {
         describe(Database::FUNCTIONS, b"\xff\xffredis-db/16/"),
         "<Redis functions> to -"
     );
+}
+
+proptest! {
+    #[test]
+    fn the_bound_of_a_split_shows_its_key(
+        rest in prop::collection::vec(prop::sample::select(vec![0_u8, 1, b'a', 0xff]), 0..20),
+    ) {
+        let key = [b"k", &rest[..]].concat();
+        let in_default = |mode| KeySet::in_keyspace(mode, 0).expect("a keyspace");
+        for (keys, space) in [
+            (KeySet::TRANSACTIONAL, "txn"),
+            (in_default(KeyspaceMode::Raw), RAW_KEYSPACE),
+            (in_default(KeyspaceMode::Transactional), TRANSACTIONAL_KEYSPACE),
+        ] {
+            let bound = keys.cut_before(&key).into_bytes();
+            // A short key has one bound for both kinds, which needs no name.
+            let expected = (bound != key).then(|| BoundName::new(space, &key));
+            prop_assert_eq!(name_bounds(&bound, &bound), [expected.clone(), expected]);
+        }
+    }
 }
