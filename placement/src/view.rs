@@ -134,7 +134,7 @@ impl ClusterView {
                 if start(&known.record) != start(&record)
                     || record.life == StoreLifecycle::Tombstone
                 {
-                    self.reachability.forget(record.id);
+                    self.reachability.forget(record.id, now);
                 }
                 known.record = record;
             }

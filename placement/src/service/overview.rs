@@ -315,7 +315,7 @@ fn list_stores(
     view.stores
         .iter()
         .map(|(id, store)| {
-            let unreached = || view.reachability.reports_about(*id, now);
+            let unreached = || view.reachability.settled_reports_about(*id, now);
             let held = counts.get(id).copied().unwrap_or_default();
             let state = view.store_state(*id, settings, now);
             let is_expected = state == StoreState::Joined;

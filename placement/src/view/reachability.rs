@@ -13,6 +13,9 @@ use super::RegionTable;
 /// Time after which a report of an unreachable store expires.
 const REPORT_TTL: Duration = Duration::from_secs(10);
 
+/// Time after a store's start in which the others may still report their attempts from before it.
+const RESTART_GRACE: Duration = Duration::from_secs(10);
+
 /// One store's report that it cannot reach another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreachableReport {
@@ -31,6 +34,8 @@ pub struct Reachability {
     reports: BTreeMap<(StoreId, StoreId), (UnreachableReport, Duration)>,
     /// The stores in the latest report of each store.
     reported: BTreeMap<StoreId, Vec<StoreId>>,
+    /// The time at which each store was last started again.
+    restarts: BTreeMap<StoreId, Duration>,
 }
 
 impl Reachability {
@@ -50,8 +55,10 @@ impl Reachability {
         }
     }
 
-    /// Discards the reports about a store that has a new address or has left.
-    pub(super) fn forget(&mut self, store: StoreId) {
+    /// Discards the reports about a store that has started again or has left.
+    pub(super) fn forget(&mut self, store: StoreId, now: Duration) {
+        self.restarts.retain(|_, at| *at + RESTART_GRACE > now);
+        self.restarts.insert(store, now);
         self.reports.retain(|(unreached, _), _| *unreached != store);
     }
 
@@ -71,6 +78,17 @@ impl Reachability {
         let told = self.reports.range(first..=last);
         let told = told.filter(move |(_, (_, at))| *at + REPORT_TTL > now);
         told.map(|((_, from), (unreached, _))| (*from, unreached))
+    }
+
+    /// Like [`Reachability::reports_about`], but without those that a restart of `store` explains.
+    pub fn settled_reports_about(
+        &self,
+        store: StoreId,
+        now: Duration,
+    ) -> impl Iterator<Item = (StoreId, &UnreachableReport)> {
+        let restart = self.restarts.get(&store);
+        let is_settled = restart.is_none_or(|at| *at + RESTART_GRACE <= now);
+        self.reports_about(store, now).filter(move |_| is_settled)
     }
 
     /// Returns whether a store is unreachable from most of the stores that need to contact it.

@@ -98,4 +98,11 @@ fn a_store_is_unreachable_if_most_stores_cannot_reach_it() {
         103 * SECOND,
     );
     assert_eq!(out_of_reach(&view, 103), [0; 0], "it was started anew");
+    for (at, expected) in [(105, 0), (113, 1)] {
+        tell(&mut view, 2, at);
+        let shown = view
+            .reachability
+            .settled_reports_about(StoreId(3), at * SECOND);
+        assert_eq!(shown.count(), expected, "at {at} s");
+    }
 }
