@@ -214,7 +214,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         && !backups.error.is_empty()
     {
         let text = format!("the last backup failed: {}", backups.error);
-        let arguments = format!("backup create {}", schedule.url);
+        let arguments = format!("backup create '{}'", schedule.url.replace('\'', r"'\''"));
         problems.push(Problem::new(ProblemKind::Backup, text, &arguments));
     }
     problems

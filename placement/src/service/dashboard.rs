@@ -137,6 +137,7 @@ impl Service {
             "replicas": overview.settings.unwrap_or_default().replicas_wanted,
             "backup_age_ms": backups.completed_age_ms,
             "verified_age_ms": backups.verified_age_ms,
+            "backup_url": backups.schedule.as_ref().map(|it| &it.url),
             "backup_error": backups.error,
             "archive": archive,
             "stores": overview.stores.iter().filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone).map(store_to_json).collect::<Vec<_>>(),
@@ -274,7 +275,7 @@ fn store_to_json(status: &StoreStatus) -> Value {
         "disk_bytes": status.disk_bytes, "used_bytes": status.used_bytes,
         "garbage_bytes": status.space.map_or(0, |it| it.garbage_bytes),
         "log_bytes": status.space.map_or(0, |it| it.log_bytes),
-        "full_in_ms": status.full_in_ms, "is_full": status.is_out_of_space,
+        "full_in_ms": status.full_in_ms, "is_full": status.is_out_of_space, "is_needed": status.is_needed,
     })
 }
 
