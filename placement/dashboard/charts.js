@@ -1,5 +1,6 @@
 // The charts of latency and throughput, and the heat map. All have the same axis of time.
 
+import { shorten } from "./labels.js";
 import { bound as boundText, clock, latency, number } from "./text.js";
 
 export const SAMPLE_MS = 5000;
@@ -25,12 +26,7 @@ function frame(canvas, { from, to }) {
     pen.fillText(clock(ms).slice(0, step < 6e4 ? 8 : 5), x(ms), height - 8);
   }
   const label = (text, y) => {
-    // The end of a key tells it from its neighbours, so the middle is left out.
-    const all = [...text];
-    for (let kept = all.length >> 1; pen.measureText(text).width > left - 10; kept--) {
-      text = `${all.slice(0, kept).join("")}…${all.slice(all.length - kept).join("")}`;
-    }
-    Object.assign(pen, { textAlign: "right", fillStyle: colour("quiet") }).fillText(text, left - 8, y);
+    Object.assign(pen, { textAlign: "right", fillStyle: colour("quiet") }).fillText(text, left - 8, y, left - 10);
   };
   const fill = (style, ...box) => Object.assign(pen, { fillStyle: style }).fillRect(...box);
   return { pen, left, width, top, bottom, x, label, fill };
@@ -54,13 +50,13 @@ export function drawLatency(canvas, view) {
   for (const [kind, name] of [["reads", "p50"], ["writes", "p99"]]) {
     const height = (us) => (us ? y(us) : undefined);
     drawLine({ pen, x }, view, name, [], (sample) => height(sample[kind].p50_us));
-    drawLine({ pen, x }, view, name, [2, 5], (sample) => height(sample[kind].p99_us));
+    drawLine({ pen, x }, view, name, kind === "reads" ? [6, 5] : [1, 5], (sample) => height(sample[kind].p99_us));
   }
 }
 
 export function drawRates(canvas, view) {
   const { pen, left, width, top, bottom, x, label, fill } = frame(canvas, view);
-  const series = { bad: (it) => it.failed_per_s, p50: (it) => it.reads.per_s, p99: (it) => it.writes.per_s };
+  const series = { p50: (it) => it.reads.per_s, p99: (it) => it.writes.per_s, bad: (it) => it.failed_per_s };
   const most = Math.max(10, ...Object.values(series).flatMap((rate) => view.samples.map(rate)));
   const power = 10 ** Math.floor(Math.log10(most));
   const high = Math.ceil(most / power) * power;
@@ -70,13 +66,14 @@ export function drawRates(canvas, view) {
     label(`${number(rate)}/s`, y(rate));
   }
   for (const [name, rate] of Object.entries(series)) {
-    drawLine({ pen, x }, view, name, [], (sample) => (rate(sample) ? y(rate(sample)) : undefined));
+    drawLine({ pen, x }, view, name, name === "bad" ? [4, 6] : [], (sample) => (rate(sample) ? y(rate(sample)) : undefined));
   }
 }
 
 // Draws a line through the samples for which `height` is defined, with gaps between them.
 function drawLine({ pen, x }, view, name, dashes, height) {
-  Object.assign(pen, { strokeStyle: colour(name), lineWidth: 2, lineJoin: "round", lineCap: "round" }).beginPath();
+  // Reads are drawn first and wider, so that an equal line of writes leaves them visible.
+  Object.assign(pen, { strokeStyle: colour(name), lineWidth: name === "p50" && !dashes.length ? 5 : 2, lineJoin: "round", lineCap: "round" }).beginPath();
   pen.setLineDash(dashes);
   let last = 0;
   for (const sample of view.samples.filter((it) => height(it) !== undefined)) {
@@ -117,13 +114,19 @@ export function drawHeat(canvas, view, kind, chosen) {
   }
   const names = new Map(bands.flatMap((band) => (band.names ? [[band.end, band.names[1]]] : [])));
   for (const band of bands.filter((it) => it.names)) names.set(band.start, band.names[0]);
-  let free = 0;
+  const text = (bound) => boundText(bound, names.get(bound)) || "first key";
+  const labelled = [];
   for (const bound of bounds.slice(0, -1)) {
-    if (y.get(bound) < free || y.get(bound) > bottom - 10) continue;
-    label(boundText(bound, names.get(bound)) || "first key", y.get(bound) + 6);
-    fill(colour("quiet"), left - 4, y.get(bound), 4, 1);
-    free = y.get(bound) + 22;
+    // The bounds on both sides of a keyspace have the same name.
+    const last = labelled.at(-1);
+    const isFree = last === undefined || (y.get(bound) >= y.get(last) + 22 && text(bound) !== text(last));
+    if (isFree && y.get(bound) <= bottom - 10) labelled.push(bound);
   }
+  const texts = shorten(labelled.map(text), left < 100 ? 13 : 24);
+  labelled.forEach((bound, at) => {
+    label(texts[at], y.get(bound) + 6);
+    fill(colour("quiet"), left - 4, y.get(bound), 4, 1);
+  });
   for (const { box } of cells.filter((cell) => cell.band === chosen)) {
     Object.assign(pen, { strokeStyle: "#3fe0ff", lineWidth: 2 }).strokeRect(...box);
   }

@@ -1,5 +1,8 @@
-// The map of regions on stores, and the details of the selected region or store.
+// The map of regions on stores.
 
+import { parseKey } from "./commands.js";
+import { describe, details } from "./details.js";
+import { shorten } from "./labels.js";
 import { formatSelection, parseSelection } from "./selection.js";
 
 /**
@@ -7,11 +10,17 @@ import { formatSelection, parseSelection } from "./selection.js";
  * @typedef {{space: string, key: string}} Name
  * @typedef {{start: string, end: string, names?: (Name | null)[], bytes: number}} KeyRange
  * @typedef {KeyRange & {region: number, regions: number, degraded: number, unavailable: number,
- *   window: number[], is_unused: boolean, is_selected: boolean, cells: Record<number, Cell | undefined>}} Column
+ *   window: number[], is_unused: boolean, is_selected: boolean, is_match?: boolean,
+ *   cells: Record<number, Cell | undefined>}} Column
  * @typedef {{id: number, notes: string[], events: {text: string, state: string, age_ms: number}[]}} Details
- * @typedef {{first: number, count: number, total: number, idle?: number, columns: Column[], store: Details | null,
- *   region: (Details & KeyRange & {keys: number}) | null}} RegionMap
- * @typedef {{id: number, address: string, state: string, regions: number, leaders: number}} Store
+ * @typedef {import("./details.js").Kind} Kind
+ * @typedef {{splits: Kind[], can_halve: boolean, can_move: boolean}} Offers
+ * @typedef {{first: number, count: number, total: number, idle?: number, columns: Column[],
+ *   window?: number[] | null, previous?: number[] | null, next?: number[] | null,
+ *   matches?: {kind: Kind, region: number, has_data: boolean}[],
+ *   store: (Details & {movable_region?: number | null}) | null,
+ *   region: (Details & KeyRange & {keys: number, offers?: Offers}) | null}} RegionMap
+ * @typedef {{id: number, address: string, state: string, regions: number, leaders: number, is_needed?: boolean}} Store
  * @typedef {{map?: RegionMap, stores: Store[], network: {stores: {id: number, zone: string | null}[]}}} State
  * @typedef {import("./selection.js").Selection} Selection
  * @typedef {object} Page The page's functions for elements and text.
@@ -29,22 +38,9 @@ import { formatSelection, parseSelection } from "./selection.js";
 const COLUMN_PX_MIN = 46;
 const NAMES_PX = 130;
 // Narrower columns have their keys written upwards.
-const LEVEL_KEY_PX_MIN = 92;
+const LEVEL_KEY_PX_MIN = 102;
+const LABEL_LENGTH_MAX = 13;
 const TYPING_PAUSE_MS = 200;
-
-/**
- * Returns the bytes of a key that has the escapes of tinykv-ctl.
- * @param {string} text
- */
-function parseKey(text) {
-  return [...text.matchAll(/\\x([\da-fA-F]{2})|\\([ntr\\])|./gsu)].flatMap(([character, hex, letter]) => {
-    if (hex) return [parseInt(hex, 16)];
-    return [...new TextEncoder().encode(letter ? "\n\t\r\\"["ntr\\".indexOf(letter)] : character)];
-  });
-}
-
-/** @param {string} word */
-const shellQuote = (word) => (/^[\w/.:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /**
  * Returns the style and the sign of a cell.
@@ -56,15 +52,6 @@ function appearance(cell, column) {
   if (cell.arriving || cell.leaving) return ["moving", cell.arriving ? "+" : "−"];
   if (column.regions > 1) return ["replica", ""];
   return cell.leaders ? ["leader", "★"] : ["replica", ""];
-}
-
-/**
- * Leaves out the middle of a long key, because its end distinguishes it from its neighbours.
- * @param {string} text
- */
-function shorten(text) {
-  const all = [...text];
-  return (all.length > 13 ? [...all.slice(0, 4), "…", ...all.slice(-8)] : all).join("");
 }
 
 export class MapView {
@@ -83,11 +70,13 @@ export class MapView {
     this.#page = page;
     this.#input = /** @type {HTMLInputElement} */ (page.byId("find"));
     this.#restore();
-    let [timer, requested] = [0, this.query()];
+    let [timer, requested] = [0, this.query() + this.#selection.key];
     const refresh = () => {
       this.#save();
-      if (requested === this.query()) return;
-      requested = this.query();
+      // An invalid key has the query of no key, but other details.
+      const request = this.query() + this.#selection.key;
+      if (requested === request) return;
+      requested = request;
       onChange();
     };
     const refreshSoon = () => {
@@ -101,8 +90,9 @@ export class MapView {
     page.byId("regions").addEventListener("click", ({ target }) => {
       const selection = /** @type {Element} */ (target).closest("[data-selects]")?.getAttribute("data-selects");
       if (!selection) return;
-      [this.#selection, this.#input.value] = [{ ...JSON.parse(selection), unfolded: this.#selection.unfolded }, ""];
-      this.#wantsFocus = true;
+      this.#selection = { ...JSON.parse(selection), unfolded: this.#selection.unfolded };
+      this.#input.value = this.#selection.key ?? "";
+      this.#wantsFocus = !this.#selection.key;
       refresh();
     });
     page.byId("fold").addEventListener("click", () => {
@@ -125,7 +115,7 @@ export class MapView {
   query() {
     const columns = Math.max(8, Math.floor(this.#width() / COLUMN_PX_MIN));
     const { key } = this.#selection;
-    return JSON.stringify({ columns, ...this.#selection, key: key && parseKey(key) });
+    return JSON.stringify({ columns, ...this.#selection, key: key && parseKey(key).bytes });
   }
 
   /** @param {State} state */
@@ -134,7 +124,7 @@ export class MapView {
     byId("regions").hidden = !map;
     if (!map) return;
     const focused = document.activeElement?.getAttribute("data-item");
-    const window = map.count < map.total ? [map.first, map.count] : undefined;
+    const window = map.window ?? undefined;
     this.#summary(map, stores);
 
     const selections = map.columns.map((it) => (it.regions > 1 ? { window: it.window } : { window, region: it.region }));
@@ -147,14 +137,16 @@ export class MapView {
         return tag("tr", "", this.#header(this.#selects(name, { window, store: store.id }), `store ${store.id}`, store.id === map.store?.id), ...cells);
       }),
     ]);
+    const labels = this.#labels(map.columns);
     const heads = map.columns.map((column, at) => {
-      const header = this.#header(this.#selects(this.#head(column), selections[at]), `region ${column.region}`, column.is_selected);
+      const header = this.#header(this.#selects(this.#head(column, labels[at]), selections[at]), `region ${column.region}`, column.is_selected);
       header.classList.toggle("unused", column.is_unused);
+      header.classList.toggle("match", !!column.is_match);
       return header;
     });
     byId("map").className = this.#width() < LEVEL_KEY_PX_MIN * map.columns.length ? "narrow" : "";
     update(byId("map"), [tag("tr", "keys", tag("th", "quiet", "from key"), ...heads), ...rows, this.#sizes(map.columns)]);
-    update(byId("details"), this.#details(map, stores));
+    update(byId("details"), details(this.#page, { map, stores }, this.#selection));
     this.#keepFocus(focused);
   }
 
@@ -170,7 +162,7 @@ export class MapView {
     const [saved, fragment] = [parseSelection(location.hash), formatSelection(this.#selection)];
     if (fragment === formatSelection(saved)) return;
     // Back skips the beginnings of a typed key.
-    const isTyping = saved.key && this.#selection.key && saved.unfolded === this.#selection.unfolded;
+    const isTyping = saved.key && this.#selection.key && !this.#selection.region && saved.unfolded === this.#selection.unfolded;
     history[isTyping ? "replaceState" : "pushState"](null, "", location.pathname + fragment);
   }
 
@@ -201,6 +193,9 @@ export class MapView {
     byId("extent").textContent = `${part}${count(map.total, "region")} on ${count(stores.length, "store")}`;
     byId("zoom").textContent = shared > 1 ? `A column has up to ${number(shared)} regions; click to zoom in. Numbers are replicas, and bars their leaders.` : "Click a region or a store.";
     byId("whole").hidden = !part;
+    for (const side of /** @type {const} */ (["previous", "next"])) {
+      this.#selects(byId(side), { window: map[side] ?? undefined }).hidden = !map[side];
+    }
     byId("fold").hidden = !map.idle;
     byId("fold").textContent = `${this.#selection.unfolded ? "Hide" : "Show"} ${count(map.idle ?? 0, "empty built-in region")}`;
   }
@@ -230,21 +225,31 @@ export class MapView {
     return this.#page.tag("th", isSelected ? "selected" : "", button);
   }
 
-  /** @param {KeyRange} range */
-  #describe({ start, end, names, bytes }) {
-    const { bound } = this.#page;
-    return `from ${bound(start, names?.[0]) || "the first key"} to ${bound(end, names?.[1]) || "the last"}, ${this.#page.bytes(bytes)}`;
+  /**
+   * Returns the key space and the key of each column's label.
+   * @param {Column[]} columns
+   */
+  #labels(columns) {
+    const keys = shorten(columns.map((it) => this.#page.key(it.names?.[0]?.key ?? it.start)), LABEL_LENGTH_MAX);
+    const labels = columns.map((it, at) => ({ space: it.names?.[0]?.space ?? "", key: keys[at] }));
+    // Placement sends only the beginning of a long key, which neighbours may share.
+    return labels.map((label, at) => {
+      const isRepeated = [labels[at - 1], labels[at + 1]].some((it) => it?.key === label.key && it.space === label.space);
+      return isRepeated ? { ...label, key: `#${columns[at].region}` } : label;
+    });
   }
 
-  /** @param {Column} column */
-  #head(column) {
-    const { tag, key, count } = this.#page;
+  /**
+   * @param {Column} column
+   * @param {{space: string, key: string}} name
+   */
+  #head(column, { space, key }) {
+    const { tag, count } = this.#page;
     const health = column.unavailable ? "unavailable" : column.degraded ? "degraded" : "healthy";
-    const start = column.names?.[0];
-    const label = start ? [tag("small", start.key && "brief", start.space), shorten(key(start.key))] : [shorten(key(column.start) || "first")];
+    const label = space ? [tag("small", key && "brief", space), key] : [key || "first"];
     const head = tag("button", health, tag("bdi", "", ...label));
     const name = column.regions > 1 ? `${count(column.regions, "region")}, ${column.unavailable || column.degraded || "all"}` : `Region ${column.region},`;
-    head.title = `${name} ${health}, ${this.#describe(column)}`;
+    head.title = `${name} ${health}, ${describe(this.#page, column)}`;
     return head;
   }
 
@@ -267,30 +272,5 @@ export class MapView {
   #sizes(columns) {
     const { tag, bytes } = this.#page;
     return tag("tr", "sizes quiet", tag("th", "", "size"), ...columns.map((it) => tag("td", "", bytes(it.bytes))));
-  }
-
-  /**
-   * @param {RegionMap} map
-   * @param {Store[]} stores
-   */
-  #details({ region, store }, stores) {
-    const { tag, count, duration, key } = this.#page;
-    const details = region ?? store;
-    if (!details && this.store) return [tag("p", "", "There is no such store.")];
-    if (!details) return this.#selection.key || this.#selection.region ? [tag("p", "", "There is no such region.")] : [];
-    const { id, notes, events } = details;
-    const typed = key(parseKey(this.#selection.key ?? "").map((it) => it.toString(16).padStart(2, "0")).join(""));
-    const at = region && typed && typed !== key(region.start) ? `${typed.startsWith("-") ? "-- " : ""}${shellQuote(typed)}` : `--region ${id}`;
-    const held = stores.find((it) => it.id === id);
-    const [title, facts, commands] = region
-      ? [`Region ${id}`, `${this.#describe(region)}, about ${count(region.keys, "key")}`, [`region split --wait ${at}`, `region move ${id} --wait`, `timeline region ${id}`]]
-      : [`Store ${id}`, `at ${held?.address}, ${count(held?.regions ?? 0, "replica")}, ${count(held?.leaders ?? 0, "leader")}`, [`region move KEY --to ${id} --wait`, `store evict-leader ${id} --dry-run`, `store drain ${id} --dry-run`]];
-    const program = location.host === "127.0.0.1:2379" ? "tinykv-ctl" : `tinykv-ctl -u ${shellQuote(location.host)}`;
-    return [
-      tag("p", "", tag("b", "", `${title} `), facts),
-      tag("p", "", notes.map((it) => `${it[0].toUpperCase()}${it.slice(1)}.`).join(" ")),
-      tag("p", "", ...commands.map((it) => tag("code", "", `${program} ${it}`))),
-      tag("ul", "", ...events.map((it) => tag("li", "bar", tag("span", "", it.text), tag("span", "quiet", `${it.state}, ${duration(it.age_ms)} ago`)))),
-    ];
   }
 }

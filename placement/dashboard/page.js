@@ -1,6 +1,8 @@
-// Fills the page from the cluster's events. Text from the cluster only ever becomes text nodes.
+// Fills the page from the cluster's state. Text from the cluster only ever becomes text nodes.
 
 import { SAMPLE_MS, drawHeat, drawLatency, drawRates } from "./charts.js";
+import { command, ownAddress, shellQuote } from "./commands.js";
+import { Feed } from "./feed.js";
 import { MapView } from "./map.js";
 import { showPrefixes } from "./prefixes.js";
 import { StoreCharts } from "./store.js";
@@ -16,6 +18,8 @@ const choice = (name) => document.querySelector(`[name=${name}]:checked`).value;
 
 let samples = [];
 let cells = [];
+// The addresses of all members, as last known.
+let members = [];
 // The cell that the reader has chosen, and the one that is described.
 let pinned, shown;
 
@@ -46,7 +50,8 @@ const figures = (id, all) => update(byId(id), all.map(figure));
 const bar = (left, right) => tag("div", "bar", tag("span", "", ...left), right);
 /** @param {string} section An anchor of docs/troubleshooting.md. */
 const help = (section) => Object.assign(tag("a", "help", "What to do"), { href: `dashboard/troubleshooting#${section}` });
-const advice = (text, aside, command, section) => tag("li", "", bar([text], tag("span", "quiet", aside)), tag("code", "", command), section ? help(section) : "");
+const advice = (text, aside, line, section) => tag("li", "", bar([text], tag("span", "quiet", aside)), command(tag, line), section ? help(section) : "");
+const withoutScheme = (url) => url.replace(/^\w+:\/\//, "");
 
 function showHealth({ verdict, problems, since_ms, now_ms }) {
   const mood = verdict.state === "unavailable" ? "bad" : problems.length || verdict.degraded || verdict.state === "closed" ? "warn" : "good";
@@ -56,7 +61,7 @@ function showHealth({ verdict, problems, since_ms, now_ms }) {
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command, it.section)));
 }
 
-function showSafety({ verdict, regions, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, archive, integrity, rules = [] }) {
+function showSafety({ verdict, regions, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_url, backup_error, archive, integrity, rules = [] }) {
   const fewest = Math.min(replicas, ...rules.map((it) => it.replicas));
   const [lacking, isVerified] = [verdict.degraded, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
   if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable`, "answer bad");
@@ -78,12 +83,14 @@ function showSafety({ verdict, regions, regions_unavailable, replicas, backup_ag
     pass("files verified", integrity?.verification, "damaged"),
     pass("replicas compared", integrity?.comparison, "different"),
   ]);
+  // Only a schedule has a known location.
+  const place = backup_url && shellQuote(backup_url);
   const advices = [
-    backup_error && [`The last backup failed: ${backup_error}`, "create URL --wait"],
-    backup_age_ms == null && !archive && ["Replicas do not undo a wrong delete.", "schedule URL --every 6h --keep 28"],
-    backup_age_ms != null && !isVerified && ["No recent backup was shown to restore.", "verify URL"],
+    backup_error && [`The last backup failed: ${backup_error}`, `create ${place ? `${place} --wait` : "--help"}`],
+    backup_age_ms == null && !archive && ["Replicas do not undo a wrong delete.", place ? `create ${place} --wait` : "schedule --help"],
+    backup_age_ms != null && !isVerified && ["No recent backup was shown to restore.", `verify ${place || "--help"}`],
   ].filter(Boolean);
-  update(byId("backup-advice"), advices.map(([text, command]) => advice(text, "", `tinykv-ctl backup ${command}`)));
+  update(byId("backup-advice"), advices.map(([text, words]) => advice(text, "", `tinykv-ctl backup ${words}`)));
 }
 
 function showDisks({ stores, can_forecast }) {
@@ -110,7 +117,7 @@ function showProcesses({ members = [], stores, usages = {} }) {
     const mood = { leader: "good", follower: "good", up: "good", silent: "bad", disconnected: "bad", down: "bad" }[state] ?? "warn";
     const usage = mood !== "bad" && usages[address];
     const load = usage ? `CPU ${usage.cpu_percent === null ? "–" : `${number(usage.cpu_percent)} %`} · memory ${bytes(usage.resident_bytes)}` : "no sample";
-    const place = [address.replace(/^\w+:\/\//, ""), usage?.version?.split(" ")[0]].filter(Boolean).join(" · ");
+    const place = [withoutScheme(address), usage?.version?.split(" ")[0]].filter(Boolean).join(" · ");
     return tag("li", "", bar([tag("b", "", name)], tag("span", `state ${mood}`, state)), tag("p", "", load), tag("p", "quiet", place));
   }));
 }
@@ -126,15 +133,16 @@ function showOperators({ operators }) {
   }));
 }
 
-function showRules({ rules = [] }) {
+function showRules({ rules = [], prefix_names = {} }) {
   byId("placement").hidden = !rules.length;
   const unmet = rules.filter((it) => !it.is_met).length;
   say("placed", unmet ? `No: ${number(rules.length - unmet)} of ${count(rules.length, "rule")} met` : "Yes", unmet ? "answer warn" : "answer");
   update(byId("rules"), rules.map((rule) => {
     const parts = [count(rule.replicas, "replica"), rule.required && `only on ${rule.required}`, rule.leaders && `leaders on ${rule.leaders}`];
     const [text, mood] = rule.is_met ? ["met", "good"] : rule.is_possible ? ["pending", "warn"] : ["impossible", "bad"];
-    const name = [tag("b", "", `${rule.prefix || "Cluster"} `), parts.filter(Boolean).join(" · ")];
-    return tag("li", "", bar(name, tag("span", `state ${mood}`, text)), tag("p", "quiet", rule.is_met ? count(rule.regions, "region") : rule.state));
+    const named = Object.hasOwn(prefix_names, rule.prefix) && bound("", prefix_names[rule.prefix]);
+    const name = [tag("b", "", `${named || rule.prefix || "Cluster"} `), parts.filter(Boolean).join(" · ")];
+    return tag("li", "", bar(name, tag("span", `state ${mood}`, text)), tag("p", "quiet", rule.is_met ? `${count(rule.regions, "region")}, without those of longer prefixes` : rule.state));
   }));
 }
 
@@ -222,8 +230,8 @@ function showCharts() {
     ["keys", `${bound(chosen.start, chosen.names?.[0]) || "first"} to ${bound(chosen.end, chosen.names?.[1]) || "last"}`],
     [chosen.regions > 1 ? `busiest of ${chosen.regions} regions` : "region", chosen.region],
     ["leader", `store ${chosen.leader}`],
-    ["reads/s", number(chosen.reads)],
-    ["writes/s", number(chosen.writes)],
+    ["keys read/s", number(chosen.reads)],
+    ["keys written/s", number(chosen.writes)],
     ["clients", chosen.clients.join(", ") || "not sampled"],
   ]);
 }
@@ -247,62 +255,59 @@ function onKey(event) {
 }
 
 // Old figures must not pass for the present.
-function showOutage(verdict, section) {
+function showOutage({ kind, reason }, ageMs) {
+  const [verdict, remedy] = {
+    silent: ["This member does not answer", "Clients that know their routes keep reading and writing raw keys."],
+    leaderless: ["Keys cannot be located: the placement driver has no leader", "Clients that know their routes keep reading and writing raw keys."],
+    refused: [`This member gives no state: ${reason}`, "The page keeps asking."],
+    denied: [`Access has ended: ${reason}`, "Reload the page to log in again."],
+  }[kind];
   say("live", "not live", "state bad");
   say("verdict", verdict, "answer bad");
-  update(byId("problems"), [advice("Clients that know their routes keep reading and writing raw keys. The figures below are the last known ones.", "", "tinykv-ctl status", section)]);
+  document.title = "(not live) TinyKV";
+  const age = ageMs === undefined ? "" : ` The figures below are ${duration(ageMs)} old.`;
+  const others = kind === "denied" ? [] : members.filter((it) => it !== ownAddress());
+  const links = others.map((it) => Object.assign(tag("a", "help", it), { href: `//${it}/dashboard${location.hash}` }));
+  update(byId("problems"), [
+    tag("li", "", bar([remedy + age], ""), command(tag, "tinykv-ctl status", [...others, ownAddress()]), kind === "leaderless" ? help("placement-has-no-leader") : ""),
+    ...(links.length ? [tag("li", "", "Other members:", ...links)] : []),
+  ]);
   document.querySelector("main").className = "outdated";
 }
 
-const page = { byId, tag, update, figures, bound, bytes, count, duration, key, latency, number, drawLatency, drawRates };
-const map = new MapView(page, connect);
-const storeCharts = new StoreCharts(page);
-let events, silence;
-
-function connect() {
-  clearTimeout(silence);
-  events?.close();
-  // A store's samples come with the cluster's, so its charts need those of the period again.
-  const after = Math.max(0, (samples.at(-1)?.at_ms ?? 0) - (map.store ? choice("minutes") * 60_000 : 0));
-  events = new EventSource(`dashboard/events?after=${after}&map=${encodeURIComponent(map.query())}`);
-  const reconnect = () => {
-    clearTimeout(silence);
-    events.close();
-    showOutage("This member does not answer");
-    silence = setTimeout(connect, 2000);
-  };
-  const on = (name, show) => events.addEventListener(name, ({ data }) => {
-    clearTimeout(silence);
-    silence = setTimeout(reconnect, 15_000);
-    show(JSON.parse(data));
-  });
-  events.onerror = reconnect;
-  on("leaderless", () => showOutage("Keys cannot be located: the placement driver has no leader", "placement-has-no-leader"));
-  on("denied", (reason) => {
-    clearTimeout(silence);
-    events.close();
-    showOutage(`Access has ended: ${reason}`);
-  });
-  on("message", (state) => {
-    const known = samples.at(-1)?.at_ms ?? 0;
-    samples = [...samples, ...state.samples.filter((it) => it.at_ms > known)].slice(-3_600_000 / SAMPLE_MS);
-    say("live", "live", "state good");
-    say("cluster", `cluster ${state.cluster_id}`, "quiet");
-    document.querySelector("main").className = "";
-    for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
-    map.show(state);
-    showPrefixes(page, state);
-    if (storeCharts.record(state) || state.samples.length) showCharts();
-  });
+function showState(state) {
+  const known = samples.at(-1)?.at_ms ?? 0;
+  samples = [...samples, ...state.samples.filter((it) => it.at_ms > known)].slice(-3_600_000 / SAMPLE_MS);
+  members = state.members.map((it) => withoutScheme(it.address));
+  say("cluster", `cluster ${state.cluster_id}`, "quiet");
+  for (const show of [showHealth, showProcesses, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
+  map.show(state);
+  showPrefixes(page, state);
+  if (storeCharts.record(state) || state.samples.length) showCharts();
+  say("live", "live", "state good");
+  document.querySelector("main").className = "";
 }
 
+function refresh() {
+  // A store's samples come with the cluster's, so its charts need those of the period again.
+  feed.restart(Math.max(0, (samples.at(-1)?.at_ms ?? 0) - (map.store ? choice("minutes") * 60_000 : 0)));
+}
+
+const page = { byId, tag, update, figures, bound, bytes, count, duration, key, latency, number, drawLatency, drawRates };
+const map = new MapView(page, refresh);
+const storeCharts = new StoreCharts(page);
+const feed = new Feed({ query: () => map.query(), onState: showState, onOutage: showOutage });
+
+byId("profile").hidden = location.protocol !== "https:";
+// The keyboard selects a command as a click does.
+addEventListener("focusin", ({ target }) => target.tagName === "CODE" && getSelection().selectAllChildren(target));
 byId("heat").addEventListener("keydown", onKey);
 byId("heat").addEventListener("click", ({ offsetX, offsetY }) => {
   pinNearest(cells, offsetX, offsetY);
   showCharts();
 });
 addEventListener("change", showCharts);
-addEventListener("change", ({ target }) => target.name === "minutes" && map.store && connect());
+addEventListener("change", ({ target }) => target.name === "minutes" && map.store && refresh());
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", showCharts);
 new ResizeObserver(showCharts).observe(byId("heat"));
-connect();
+refresh();

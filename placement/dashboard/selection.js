@@ -1,10 +1,10 @@
-// The selection on the map, and its form in the URL, as in `#region=12&window=0,24`.
+// The selection on the map, and its form in the URL, as in `#region=12&window=8,24`.
 
 /**
  * @typedef {object} Selection
- * @property {number[]} [window] The position of the first region shown, and the number of regions.
+ * @property {number[]} [window] The id of the first region shown, and the number of regions.
  * @property {string} [key] A key as it was typed.
- * @property {number} [region]
+ * @property {number} [region] With a key, the chosen one of its regions.
  * @property {number} [store]
  * @property {boolean} [unfolded] Whether the empty built-in regions are shown.
  */
@@ -22,7 +22,7 @@ export function parseSelection(fragment) {
   const numbers = (name) => parts.get(name)?.match(/^\d{1,15}(,\d{1,15})?$/)?.[0].split(",").map(Number) ?? [];
   const [key, [region], [store], window] = [parts.get("key"), numbers("region"), numbers("store"), numbers("window")];
   const unfolded = parts.has("unfolded") || undefined;
-  if (key) return { key: key.slice(0, KEY_LENGTH_MAX), unfolded };
+  if (key) return { key: key.slice(0, KEY_LENGTH_MAX), region, unfolded };
   return { ...(region ? { region } : { store }), window: window[1] ? window : undefined, unfolded };
 }
 

@@ -18,7 +18,8 @@ export function key(hex) {
   const characters = /[cd].[89ab].|e.(?:[89ab].){2}|f.(?:[89ab].){3}|../g;
   return hex.replace(characters, (digits) => {
     const text = new TextDecoder().decode(Uint8Array.from(digits.match(/../g), (byte) => parseInt(byte, 16)));
-    return /^[^\p{C}\ufffd\\]$/u.test(text) ? text : digits.replace(/../g, "\\x$&");
+    if (/^[^\p{C}\ufffd\\]$/u.test(text)) return text;
+    return { "5c": "\\\\", "0a": "\\n", "09": "\\t", "0d": "\\r" }[digits] ?? digits.replace(/../g, "\\x$&");
   });
 }
 

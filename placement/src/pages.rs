@@ -44,7 +44,7 @@ const LEADER_RESPONSE_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct LeaderProxy {
     pub(crate) service: Service,
     pub(crate) credentials: Credentials,
-    /// Ends the event streams at shutdown.
+    /// Ends the dashboard's requests at shutdown.
     pub(crate) stop: Stop,
 }
 

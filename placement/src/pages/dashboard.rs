@@ -1,35 +1,33 @@
-//! `/dashboard`: the files of `placement/dashboard`, the troubleshooting page of the docs, and a
-//! stream of server-sent events.
+//! `/dashboard`: the files of `placement/dashboard`, the troubleshooting page of the docs, and the
+//! cluster's state.
+//!
+//! A page asks for the state every second. It holds no connection, of which a browser has only six, and
+//! each request is authorised again.
 
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::extract::Query;
+use axum::Router;
+use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri, header};
-use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
-use axum::{Extension, Router};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
-use tinykv_access::Grant;
-use tinykv_process::security::Session;
+use parking_lot::Mutex;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::placement_server::Placement;
 use tinykv_proto::placement::{DashboardRequest, DashboardResponse};
 use tinykv_tls::Channel;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 
 use super::{LEADER_RESPONSE_BYTES_MAX, LeaderProxy, markdown};
 use crate::service::MapQuery;
 
 /// The path below `/dashboard`, the media subtype and the contents of each file.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("", "html", include_str!("../../dashboard/index.html")),
     (
         "/style.css",
@@ -45,6 +43,26 @@ const FILES: [(&str, &str, &str); 9] = [
         "/charts.js",
         "javascript",
         include_str!("../../dashboard/charts.js"),
+    ),
+    (
+        "/commands.js",
+        "javascript",
+        include_str!("../../dashboard/commands.js"),
+    ),
+    (
+        "/details.js",
+        "javascript",
+        include_str!("../../dashboard/details.js"),
+    ),
+    (
+        "/feed.js",
+        "javascript",
+        include_str!("../../dashboard/feed.js"),
+    ),
+    (
+        "/labels.js",
+        "javascript",
+        include_str!("../../dashboard/labels.js"),
     ),
     (
         "/map.js",
@@ -76,27 +94,40 @@ const FILES: [(&str, &str, &str); 9] = [
 /// Allows the page to run only its own scripts, regardless of the contents of displayed keys.
 const CSP_HEADER_VALUE: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
-const EVENT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of requests for the state that a member answers at once.
+const REQUESTS_MAX: usize = 32;
 
-/// Maximum number of open dashboard pages per member.
-const PAGES_MAX: usize = 32;
+/// The source of the cluster's state for all pages of a member.
+struct Feed {
+    leader: LeaderProxy,
+    /// The connection to the member that responded last, unless that was this member.
+    channel: Mutex<Option<Channel>>,
+    requests: Semaphore,
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct EventsQuery {
+    /// The time of the last sample that the page has.
+    after: u64,
+    /// A [`MapQuery`] in JSON.
+    map: String,
+}
 
 pub(super) fn router(leader: LeaderProxy) -> Router {
-    let places = Arc::new(Semaphore::new(PAGES_MAX));
-    let router = Router::new()
+    let feed = Arc::new(Feed {
+        leader,
+        channel: Mutex::new(None),
+        requests: Semaphore::new(REQUESTS_MAX),
+    });
+    let router: Router = Router::new()
         .route("/", get(async || Redirect::temporary("dashboard")))
         .route(
             "/dashboard/",
             get(async || Redirect::permanent("../dashboard")),
         )
-        .route(
-            "/dashboard/events",
-            get(
-                move |Extension(session): Extension<Session>, uri: Uri| async move {
-                    serve_events(leader, places, session, &uri)
-                },
-            ),
-        );
+        .route("/dashboard/events", get(serve_event))
+        .with_state(feed);
     FILES
         .map(|(name, kind, contents)| (name, kind, Bytes::from(contents)))
         .into_iter()
@@ -118,13 +149,9 @@ fn troubleshooting_page() -> String {
         .replace("<!-- docs/troubleshooting.md -->", &body)
 }
 
-fn serve_events(
-    leader: LeaderProxy,
-    places: Arc<Semaphore>,
-    session: Session,
-    uri: &Uri,
-) -> Response {
-    let query = Query::<EventsQuery>::try_from_uri(uri).ok();
+/// Answers with the cluster's state, and the next request's `after`. Without a leader, the state is `null`.
+async fn serve_event(State(feed): State<Arc<Feed>>, uri: Uri) -> Response {
+    let query = Query::<EventsQuery>::try_from_uri(&uri).ok();
     let Some(Query(query)) =
         query.filter(|it| it.map.is_empty() || serde_json::from_str::<MapQuery>(&it.map).is_ok())
     else {
@@ -134,99 +161,62 @@ fn serve_events(
         )
             .into_response();
     };
-    let Ok(_place) = places.try_acquire_owned() else {
-        return (
-            StatusCode::SERVICE_UNAVAILABLE,
-            format!("{PAGES_MAX} dashboards are open on this member: close one\n"),
-        )
-            .into_response();
+    let Ok(_permit) = feed.requests.try_acquire() else {
+        let reason = format!("this member is answering {REQUESTS_MAX} other dashboards\n");
+        return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
     };
-    let stop = leader.stop.clone();
-    let page = Page {
-        leader,
-        leader_client: None,
-        query,
-        pause: Duration::ZERO,
-        _permit: _place,
+    let request = DashboardRequest {
+        after_ms: query.after,
+        map_query: query.map,
     };
-    // The stream's last event gives the page the reason for its end.
-    let events = stream::unfold(Some((page, session)), async |open| {
-        let (mut page, session) = open?;
-        let event = tokio::select! {
-            biased;
-            denial = session.await_denial(|it| it.check_grant(&Grant::EVERYTHING)) => {
-                let reason = session.record_denial("/dashboard/events", denial).to_string();
-                let data = serde_json::Value::from(reason).to_string();
-                return Some((Event::default().event("denied").data(data), None));
-            }
-            event = page.next() => event,
-        };
-        Some((event, Some((page, session))))
+    let answer = tokio::select! {
+        answer = Box::pin(feed.fetch(request)) => answer,
+        () = feed.leader.stop.requested() => {
+            return (StatusCode::SERVICE_UNAVAILABLE, "this member is stopping\n").into_response();
+        }
+    };
+    let DashboardResponse {
+        json,
+        last_ms,
+        has_more,
+    } = answer.unwrap_or_else(|_| DashboardResponse {
+        json: "null".to_owned(),
+        last_ms: query.after,
+        has_more: false,
     });
-    let events = events.map(Ok::<_, Infallible>);
-    Sse::new(events.take_until(async move { stop.requested().await })).into_response()
+    let headers = [
+        (header::CONTENT_TYPE, "application/json"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    let body = format!(r#"{{"after":{last_ms},"has_more":{has_more},"state":{json}}}"#);
+    (headers, body).into_response()
 }
 
-#[derive(Default, serde::Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct EventsQuery {
-    /// The time of the last sample that the page has.
-    after: u64,
-    /// A [`MapQuery`] in JSON.
-    map: String,
-}
-
-/// The state of one open dashboard page.
-struct Page {
-    leader: LeaderProxy,
-    /// The connection to the member that responded last, unless that was this member.
-    leader_client: Option<Channel>,
-    query: EventsQuery,
-    pause: Duration,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl Page {
-    async fn next(&mut self) -> Event {
-        tokio::time::sleep(std::mem::replace(&mut self.pause, EVENT_INTERVAL)).await;
-        let Ok(answer) = self.query_leader().await else {
-            self.leader_client = None;
-            return Event::default().event("leaderless").data("{}");
-        };
-        self.query.after = answer.last_ms;
-        if answer.has_more {
-            self.pause = Duration::ZERO;
-        }
-        Event::default().data(answer.json)
-    }
-
-    async fn query_leader(&mut self) -> Result<DashboardResponse, Status> {
-        let (
-            LeaderProxy {
-                service,
-                credentials,
-                ..
-            },
-            request,
-        ) = (
-            &self.leader,
-            DashboardRequest {
-                after_ms: self.query.after,
-                map_query: self.query.map.clone(),
-            },
-        );
-        if self.leader_client.is_none() {
-            self.leader_client = service.remote_leader(credentials).await?;
-        }
-        let answer = match self.leader_client.clone() {
-            Some(channel) => {
-                PlacementClient::new(channel)
-                    .max_decoding_message_size(LEADER_RESPONSE_BYTES_MAX)
-                    .dashboard(request)
-                    .await
+impl Feed {
+    /// Asks the member that responded last, and searches for the leader if that fails.
+    async fn fetch(&self, request: DashboardRequest) -> Result<DashboardResponse, Status> {
+        let known = self.channel.lock().clone();
+        if let Some(channel) = known {
+            if let Ok(answer) = fetch_from(channel, request.clone()).await {
+                return Ok(answer);
             }
-            None => service.dashboard(Request::new(request)).await,
+            *self.channel.lock() = None;
+        }
+        let service = &self.leader.service;
+        let Some(channel) = service.remote_leader(&self.leader.credentials).await? else {
+            return Ok(service.dashboard(Request::new(request)).await?.into_inner());
         };
-        Ok(answer?.into_inner())
+        let answer = fetch_from(channel.clone(), request).await?;
+        *self.channel.lock() = Some(channel);
+        Ok(answer)
     }
+}
+
+async fn fetch_from(
+    leader: Channel,
+    request: DashboardRequest,
+) -> Result<DashboardResponse, Status> {
+    let mut client =
+        PlacementClient::new(leader).max_decoding_message_size(LEADER_RESPONSE_BYTES_MAX);
+    Ok(client.dashboard(request).await?.into_inner())
 }

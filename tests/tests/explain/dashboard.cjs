@@ -40,9 +40,9 @@ async function select(page, shows) {
   await page.goBack();
   await shows("#map .selected :focus", "highest keys");
   assert(await page.isHidden("#store-charts"));
-  await page.goto(page.url().replace(/#.*/, "#key=users%2F1&window=x&store=-1"));
-  await shows("#details", "region split --wait users/1");
-  assert.equal(await page.inputValue("#find"), "users/1");
+  await page.goto(page.url().replace(/#.*/, "#key=carts%2F1&window=x&store=-1"));
+  await shows("#details", "region split --wait carts/1");
+  assert.equal(await page.inputValue("#find"), "carts/1");
   await page.fill("#find", "");
   await page.waitForURL(/dashboard$/);
 }
@@ -97,11 +97,11 @@ async function drive(page) {
   assert.equal(await page.locator("img").count(), 0);
   await select(page, shows);
   await page.fill("#find", "it's");
-  await shows("#details", /^Region \d+ from carts.* is healthy.*region split --wait 'it'\\''s'.*region move \d+/);
+  await shows("#details", /Region \d+ from carts.* is healthy.*region split --wait 'it'\\''s'.*timeline region \d+/);
   await page.fill("#find", markup.replace("<", "\\x3c"));
   await shows("#details", `from ${markup} to`);
   await page.locator("#map button", { hasText: "Store" }).first().click();
-  await shows("#details", /^Store \d+ at .*store drain.*because/);
+  await shows("#details", /^Store \d+ at .*explain store.*because/);
   await page.setViewportSize({ width: 420, height: 900 });
   if (await page.isVisible("#whole")) await page.click("#whole");
   await page.click("#fold");
@@ -132,12 +132,13 @@ async function drive(page) {
   await tell("measure prefixes");
   await shows("#largest", /^users\/ with [\d.,]+ \w+$/);
   await shows("#prefixes", /^users\/[1-9].*‹Redis db 3›0 B/);
+  await shows("#use", "estimates");
   await showUnknownUse(page);
 
   // The refresh that shows the failure replaces this button.
   await page.locator("#map .keys button").first().focus();
   await tell("kill a store");
-  await shows("#problems", /is disconnected.*since \d.*tinykv-ctl explain store/);
+  await shows("#problems", /is disconnected.*since \d.*tinykv-ctl -u 127\.0\.0\.1:\d+ explain store \d+start it again/);
   await shows("#verdict", /^all keys are served, but .* degraded$/);
   await shows("#risk", "with fewer replicas");
   await shows("#safety", "healthy regions0 of");
@@ -158,6 +159,8 @@ async function drive(page) {
   await shoot("unavailable");
   await tell("kill the leader");
   await shows("#verdict", "has no leader");
+  await shows("#problems", /figures below are \d+ s old.*tinykv-ctl -u [^,]+,[^,]+,[^,]+ status.*Other members/);
+  assert.equal(await page.locator("#problems a[href*='/dashboard']").count(), 2);
   assert.deepEqual(errors, []);
 }
 

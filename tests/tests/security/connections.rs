@@ -52,13 +52,14 @@ impl Held {
         self.receive(self.answer).await;
     }
 
-    /// Reads until `text` has arrived.
-    async fn receive(&mut self, text: &str) {
+    /// Reads until `text` has arrived, and returns all that was read.
+    async fn receive(&mut self, text: &str) -> String {
         let mut read = Vec::new();
         while !String::from_utf8_lossy(&read).contains(text) {
             let count = timeout(PATIENCE, self.stream.read_buf(&mut read)).await;
             assert_matches!(count, Ok(Ok(1..)), "{}: {count:?}", self.request);
         }
+        String::from_utf8_lossy(&read).into_owned()
     }
 
     async fn assert_closed(mut self) {
@@ -145,7 +146,8 @@ async fn idle_streams_end_with_their_grant(secured: &Secured) {
         held
     };
     let (member, redis) = (&secured.cluster.placements()[0], &secured.cluster.resp()[0]);
-    let mut dashboard = open(member, "GET /dashboard/events HTTP/1.0\r\n\r\n", "data:").await;
+    let poll = format!("GET /dashboard/events HTTP/1.1\r\nHost: {member}\r\n\r\n");
+    let mut dashboard = open(member, &poll, "200 OK").await;
     let subscriber = open(redis, "subscribe a/c\r\n", ":1\r\n").await;
     let monitor = open(redis, "monitor\r\n", "+OK").await;
     let mut cache = open(redis, "hello 3\r\nclient tracking on bcast\r\n", "+OK").await;
@@ -159,10 +161,23 @@ async fn idle_streams_end_with_their_grant(secured: &Secured) {
     let mut blocked = open(redis, "ping\r\nblpop a/list 0\r\n", "+PONG").await;
 
     secured.done("user revoke lead admin --cluster").await;
-    dashboard.receive("event: denied").await;
-    for stream in [dashboard, subscriber, monitor] {
+    for stream in [subscriber, monitor] {
         stream.assert_closed().await;
     }
+    // A dashboard asks again on the same connection.
+    let refusal = async {
+        dashboard.send(&poll).await;
+        while !dashboard
+            .receive("HTTP/1.1 ")
+            .await
+            .contains("403 Forbidden")
+        {
+            dashboard.send(&poll).await;
+        }
+    };
+    timeout(CLOSE_TIME_MAX, refusal)
+        .await
+        .expect("it is refused");
     cache.receive("invalidate\r\n_\r\n").await;
     let ending = async {
         while watch.message().await?.is_some() {}

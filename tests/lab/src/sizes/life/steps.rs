@@ -8,8 +8,6 @@ use tinykv_env::OsEnv;
 use tinykv_harness::health::{overview, wait_until_healthy};
 use tinykv_harness::{Cluster, ControlGroup, Node, Site, http};
 use tinykv_proto::placement::OverviewResponse;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -227,14 +225,9 @@ impl Life {
     async fn open_dashboard(&self) -> Outcome {
         let address = self.cluster.address(Node::Placement(0));
         http::get(address, "/dashboard").await?;
-        let mut stream = TcpStream::connect(address).await?;
-        let request = format!("GET /dashboard/events HTTP/1.0\r\nHost: {address}\r\n\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        let mut lines = BufReader::new(stream).lines();
-        while let Some(line) = lines.next_line().await? {
-            if line.starts_with("data:") && line.contains("\"stores\"") {
-                return Ok(());
-            }
+        let event = http::get(address, "/dashboard/events").await?;
+        if event.contains("\"stores\"") {
+            return Ok(());
         }
         Err("the dashboard sent no state".into())
     }
