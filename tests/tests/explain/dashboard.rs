@@ -1,4 +1,5 @@
-//! Opens the dashboard of a placement follower in headless Chromium, under load.
+//! Opens the dashboard in headless Chromium: that of a placement follower under load, and one whose
+//! commands are run.
 //!
 //! For the long variant, set `TINYKV_TEST_REGIONS=1000 TINYKV_TEST_SECONDS=60
 //! TINYKV_TEST_PICTURES=DIR`. It prints the time to first paint and the cost of an open page, and
@@ -7,6 +8,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tinykv_client::RawClient;
 use tinykv_env::Prng;
@@ -15,8 +17,8 @@ use tinykv_harness::{Cluster, Node, Usage, http, scenario};
 use tinykv_proto::placement::DashboardRequest;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_tls::Credentials;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
@@ -36,14 +38,8 @@ async fn the_dashboard_shows_the_cluster_state() {
     let follower = cluster.placements()[0].clone();
     a_follower_serves_the_pages(&follower).await;
     the_map_folds_only_idle_regions(&cluster).await;
-    let (Ok(modules), Ok(chromium)) = (
-        std::env::var("TINYKV_TEST_NODE_MODULES"),
-        std::env::var("TINYKV_TEST_CHROMIUM"),
-    ) else {
-        return tinykv_harness::skip(
-            "the dashboard in a browser",
-            "it needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES",
-        );
+    let Some(mut node) = browser_command(&cluster, "dashboard.cjs") else {
+        return;
     };
     let prefixes = ["carts", "orders", "sessions", "users"].iter().cycle();
     let mut keys: Vec<String> = (1..size("TINYKV_TEST_REGIONS", 3))
@@ -67,26 +63,9 @@ async fn the_dashboard_shows_the_cluster_state() {
         time => Some((time, percent_of_a_core(&cluster, time).await)),
     };
 
-    let mut browser = Command::new("node")
-        .args([
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/explain/dashboard.cjs"),
-            &chromium,
-            &follower,
-            MARKUP,
-        ])
-        .env("NODE_PATH", modules)
-        .env("HOME", cluster.log_dir())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .expect("node starts");
-    let (mut lines, mut go_on) = (
-        BufReader::new(browser.stdout.take().expect("piped")).lines(),
-        browser.stdin.take().expect("piped"),
-    );
     let mut watchers = Vec::new();
-    while let Some(line) = lines.next_line().await.expect("text") {
+    let mut browser = Browser::start(node.arg(MARKUP));
+    while let Some(line) = browser.next_request().await {
         match line.as_str() {
             "measure" => {
                 if let Some((time, without)) = baseline {
@@ -112,9 +91,92 @@ async fn the_dashboard_shows_the_cluster_state() {
             }
             _ => println!("{line}"),
         }
-        go_on.write_all(b"\n").await.expect("it waits");
+        browser.resume().await;
     }
-    assert!(browser.wait().await.expect("it ends").success());
+}
+
+#[tokio::test]
+async fn the_dashboards_commands_work_and_old_state_is_not_live() {
+    let mut cluster = planned(1, 4);
+    let Some(mut node) = browser_command(&cluster, "dashboard/trust.cjs") else {
+        return;
+    };
+    cluster.start_stores(3);
+    cluster.json("config set hot_limit 0");
+    let member = Node::Placement(0);
+    let mut browser = Browser::start(node.arg(cluster.binary()));
+    while let Some(line) = browser.next_request().await {
+        match line.as_str() {
+            "rest" => {
+                until("the scheduler rests", async || {
+                    cluster.json("simulate set hot_limit 0")["operators"] == 0
+                        && items(&cluster.json("operator list")).is_empty()
+                })
+                .await;
+            }
+            "start a store" => cluster.start_stores(4),
+            "hang the member" => cluster.signal(member, Signal::SIGSTOP).expect("stopped"),
+            "resume the member" => cluster.signal(member, Signal::SIGCONT).expect("resumed"),
+            _ => panic!("an unknown request: {line}"),
+        }
+        browser.resume().await;
+    }
+}
+
+/// Returns the command of a script that opens the first member's page, or `None` without a browser.
+fn browser_command(cluster: &Cluster, script: &str) -> Option<Command> {
+    let (Ok(modules), Ok(chromium)) = (
+        std::env::var("TINYKV_TEST_NODE_MODULES"),
+        std::env::var("TINYKV_TEST_CHROMIUM"),
+    ) else {
+        tinykv_harness::skip(
+            "the dashboard in a browser",
+            "it needs TINYKV_TEST_CHROMIUM, and playwright-core in TINYKV_TEST_NODE_MODULES",
+        );
+        return None;
+    };
+    let mut node = Command::new("node");
+    node.arg(format!(
+        "{}/tests/explain/{script}",
+        env!("CARGO_MANIFEST_DIR")
+    ))
+    .args([&chromium, &cluster.placements()[0]])
+    .env("NODE_PATH", modules)
+    .env("HOME", cluster.log_dir())
+    .env("XDG_CONFIG_HOME", cluster.log_dir());
+    Some(node)
+}
+
+/// A script that drives a browser. It prints a line for each request, and waits for an empty one.
+struct Browser {
+    script: Child,
+    requests: Lines<BufReader<ChildStdout>>,
+    replies: ChildStdin,
+}
+
+impl Browser {
+    fn start(node: &mut Command) -> Browser {
+        node.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut script = node.kill_on_drop(true).spawn().expect("node starts");
+        Browser {
+            requests: BufReader::new(script.stdout.take().expect("piped")).lines(),
+            replies: script.stdin.take().expect("piped"),
+            script,
+        }
+    }
+
+    /// Returns the next request, or `None` once the script has ended. Panics if it has failed.
+    async fn next_request(&mut self) -> Option<String> {
+        let line = self.requests.next_line().await.expect("text");
+        if line.is_none() {
+            assert!(self.script.wait().await.expect("it ends").success());
+        }
+        line
+    }
+
+    async fn resume(&mut self) {
+        self.replies.write_all(b"\n").await.expect("it waits");
+    }
 }
 
 async fn a_follower_serves_the_pages(follower: &str) {
@@ -151,14 +213,14 @@ async fn the_map_folds_only_idle_regions(cluster: &Cluster) {
         })
         .await;
     };
-    let (raw, after_r) = ("raw keyspace DEFAULT", "keys after r");
+    let (raw, after_r) = ("raw keyspace DEFAULT", "fixed");
+    let regions = cluster.json("region list");
+    let window =
+        |first: usize, count: usize| format!(r#""window":[{},{count}]"#, regions[first]["id"]);
     shows(r#""window":null"#, &["first"]).await;
-    shows(
-        r#""window":[0,3],"unfolded":true"#,
-        &["first", raw, after_r],
-    )
-    .await;
-    shows(r#""window":[1,2]"#, &[raw, after_r]).await;
+    let unfolded = format!(r#"{},"unfolded":true"#, window(0, 3));
+    shows(&unfolded, &["first", raw, after_r]).await;
+    shows(&window(1, 2), &[raw, after_r]).await;
     // The key `s` selects its region.
     shows(r#""key":[115]"#, &["first", after_r]).await;
     cluster.json("txn put key value --keyspace DEFAULT");
