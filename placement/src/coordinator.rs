@@ -25,6 +25,7 @@ mod scatters;
 mod tombstones;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -119,6 +120,11 @@ impl Coordinator {
         self.replan = true;
     }
 
+    /// Updates the view's pins. A change can be applied after its request has ended without a result.
+    pub(crate) fn sync_pins(&mut self, state: &State) {
+        self.view.pins = Arc::clone(state.pins());
+    }
+
     /// Handles a store heartbeat. Returns the store's state and whether the heartbeat changed it.
     pub fn on_store_heartbeat(
         &mut self,
@@ -167,6 +173,7 @@ impl Coordinator {
         now: Duration,
     ) -> Result<ReportOutcome, StaleTerm> {
         let id = report.region.id;
+        self.sync_pins(state);
         self.remove_replaced(removed, state);
         if !removed.is_empty() {
             self.tombstones.on_cluster_change(now);

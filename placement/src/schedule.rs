@@ -34,6 +34,7 @@ mod notes;
 mod operator;
 mod order;
 mod patrol;
+mod pins;
 mod prefer_leaders;
 mod reason;
 mod replicas;
@@ -68,6 +69,7 @@ pub(crate) use health::{Health, Outage};
 pub(crate) use hot_regions::splits::{LoadSplit, LoadSplits};
 pub(crate) use losses::Loss;
 pub use losses::LossRefusal;
+pub(crate) use manual::SPLIT_KEY_BYTES_MAX;
 pub use manual::{ManualRefusal, ManualRequest, SPLIT_KEYS_MAX, check_available, decide};
 pub use memory::NoMemory;
 pub use merging::Merge;
@@ -75,6 +77,7 @@ pub use model::ClusterModel;
 pub use operator::{EndedOperator, Operator, OperatorIds};
 pub use order::{CancelCause, Change, OperatorOutcome, Order, Progress};
 pub(crate) use patrol::WINDOW_REGIONS;
+pub(crate) use pins::pin_difference;
 pub use reason::{Fact, Neighbour, Reason, RejectedStore, Rejection, Rule};
 pub(crate) use replicas::blocked_repairs;
 pub use running::Operators;
@@ -198,6 +201,7 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
         low_space::relieve,
         rule_bounds::split,
         prefer_leaders::transfer,
+        pins::return_leaders,
         isolation::improve,
         prefer_leaders::place,
         scatter::scatter,

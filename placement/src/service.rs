@@ -29,6 +29,7 @@ mod operators;
 mod overview;
 mod page;
 mod pd;
+mod pins;
 mod plans;
 mod rebuild;
 mod regions;
@@ -107,6 +108,8 @@ struct Shared {
     /// The member's memory budget.
     budget_bytes: u64,
     client_kinds: ClientKinds,
+    /// Serializes changes of pins.
+    pin_lock: tokio::sync::Mutex<()>,
     /// Serializes simulations, each of which occupies a CPU core.
     simulation_lock: Arc<tokio::sync::Mutex<()>>,
     /// Locked after the state and the coordinator.
@@ -135,6 +138,7 @@ impl Service {
                 initial_members: cluster.members().to_vec(),
                 budget_bytes,
                 client_kinds: ClientKinds::default(),
+                pin_lock: tokio::sync::Mutex::default(),
                 simulation_lock: Arc::default(),
                 monitor: parking_lot::Mutex::default(),
             }),

@@ -26,6 +26,7 @@ mod labels;
 mod levels;
 mod lineage;
 mod members;
+mod pins;
 mod placement_rules;
 mod records;
 mod replacement;
@@ -63,6 +64,7 @@ pub use kept_prefixes::KeptPrefixes;
 pub use levels::{LEVELS_MAX, Level, Levels};
 pub use lineage::Obsolescence;
 pub use members::MEMBERS_MAX;
+pub use pins::{Pin, PinChanges, Pins};
 pub use placement_rules::{PlacementRule, PlacementRules};
 pub use records::{MemberRecord, StoreLifecycle, StoreRecord};
 pub use reply::{Refusal, Reply};
@@ -106,6 +108,8 @@ pub struct State {
     /// Prefixes whose keys stay in one region.
     kept_prefixes: KeptPrefixes,
     placement_rules: Arc<PlacementRules>,
+    /// The bounds, replicas and leaders that an administrator has placed.
+    pins: Arc<Pins>,
     /// The safe point and the holds for transactional keys.
     history: History,
     /// Users, roles and grants.
@@ -120,7 +124,7 @@ pub struct State {
     /// stay reachable until their peers are gone.
     removed_members: BTreeMap<PeerId, MemberRecord>,
     routes: Routes,
-    /// All stored rows except the routes. Stores keep a copy of them.
+    /// All stored rows except the routes and the pins. Stores keep a copy of them.
     rows: BTreeMap<Bytes, Bytes>,
     /// The revision of that copy. It is 0 below cluster version 7, and never decreases.
     revision: u64,
@@ -143,6 +147,7 @@ impl Default for State {
             replaced: BTreeSet::new(),
             kept_prefixes: KeptPrefixes::default(),
             placement_rules: Arc::default(),
+            pins: Arc::default(),
             history: History::default(),
             policy: Arc::default(),
             backups: Backups::default(),
@@ -327,6 +332,7 @@ impl State {
             Command::ReleasePrefix { prefix } => Ok(self.release_prefix(&prefix, changes)),
             Command::SetRule(rule) => self.set_rule(rule, changes),
             Command::RemoveRule { prefix } => Ok(self.remove_rule(&prefix, changes)),
+            Command::ChangePins(pins) => self.change_pins(pins, changes),
             Command::RaiseSafePoint { safe_point, now_ms } => {
                 Ok(self.raise_safe_point(safe_point, now_ms, changes))
             }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 
-use crate::state::{PlacementRules, Settings, State, StoreLifecycle, StoreRecord};
+use crate::state::{Pins, PlacementRules, Settings, State, StoreLifecycle, StoreRecord};
 
 pub use addition_limit::AdditionLimit;
 pub use flow::{Amount, Flow, TrafficSample, Work};
@@ -65,6 +65,8 @@ pub struct ClusterView {
     pub replicas_wanted: u32,
     /// The placement rules.
     pub rules: Arc<PlacementRules>,
+    /// The bounds, replicas and leaders that balancing leaves in place.
+    pub pins: Arc<Pins>,
     /// Whether the regions refuse merges, as those of a standby do.
     pub refuses_merges: bool,
     /// Every store that joined.
@@ -114,12 +116,13 @@ impl ClusterView {
         view
     }
 
-    /// Updates the stores, the rules and the replica count from the replicated state. The stores' records
-    /// get their default labels here.
+    /// Updates the stores, the rules, the pins and the replica count from the replicated state. The
+    /// stores' records get their default labels here.
     pub fn sync_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
         self.refuses_merges = state.archive().is_closed;
         self.rules = Arc::clone(state.placement_rules());
+        self.pins = Arc::clone(state.pins());
         self.evicted.clone_from(state.evicted_stores());
         self.stores.retain(|id, _| state.stores().contains_key(id));
         for record in state.stores().values() {

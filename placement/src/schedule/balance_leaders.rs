@@ -87,13 +87,8 @@ impl<'a> Balancer<'a> {
         let losers = self
             .loads
             .rejected_stores(from.store, to.store, |store, leaders| {
-                match self.cluster.may_lead(region, store) {
-                    true if !self.cluster.rule_allows_leader(region, store) => {
-                        Rejection::PlacementRule
-                    }
-                    true => Rejection::Score(i64::from(leaders)),
-                    false => Rejection::NotCaughtUp,
-                }
+                let why = self.cluster.why_not_lead(region, store);
+                why.unwrap_or(Rejection::Score(i64::from(leaders)))
             });
         let facts = [
             ("from store", from.store.0),

@@ -7,7 +7,7 @@
 //! - both stores have sent heartbeats without a gap for `leader_settle`;
 //! - the region has exactly its configured replicas, all healthy, so that the move never reduces
 //!   the voters that M10 relies on;
-//! - the peer is not hot, and the placement rule allows the move;
+//! - the peer is not hot, is not pinned, and the placement rule allows the move;
 //! - the target keeps ample room, so a small disk takes only what it can hold;
 //! - the peer does not end up closer to the other replicas;
 //! - no repair is in progress anywhere, because repairs take priority.
@@ -173,7 +173,7 @@ impl<'a> Balancer<'a> {
                 && !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
-                && self.cluster.rule_allows_move(region, *peer, to)
+                && self.cluster.why_not_move(region, *peer, to).is_none()
                 && self.additions.fits(to, region)
                 && !self.locations.is_closer(region, *peer, to)
         };
@@ -196,8 +196,8 @@ impl<'a> Balancer<'a> {
         let losers = loads.rejected_stores(peer.store, to.store, |store, regions| {
             if region.region.peer_on(store).is_some() {
                 Rejection::HasPeer
-            } else if !self.cluster.rule_allows_move(region, peer, store) {
-                Rejection::PlacementRule
+            } else if let Some(why) = self.cluster.why_not_move(region, peer, store) {
+                why
             } else if self.locations.is_closer(region, peer, store) {
                 Rejection::Isolation
             } else if let Some(why) = self.additions.why_refused(store, region) {

@@ -12,6 +12,7 @@ use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
 use super::evict::must_evict_leaders;
+use super::reason::Rejection;
 use crate::state::{PlacementRule, Selector};
 use crate::view::RegionView;
 
@@ -40,6 +41,33 @@ impl<'a> Cluster<'a> {
             || !region
                 .voters()
                 .any(|it| self.is_preferred_leader(region, it))
+    }
+
+    /// Returns the reason why the region's rule or pin keeps balancing from moving the peer to a store.
+    pub(super) fn why_not_move(
+        self,
+        region: &RegionView,
+        peer: Peer,
+        to: StoreId,
+    ) -> Option<Rejection> {
+        if self.rule_allows_move(region, peer, to) {
+            self.is_pinned(region, peer.store)
+                .then_some(Rejection::Pinned)
+        } else {
+            Some(Rejection::PlacementRule)
+        }
+    }
+
+    /// Returns the reason why balancing may not transfer the region's leadership to a store.
+    pub(super) fn why_not_lead(self, region: &RegionView, to: StoreId) -> Option<Rejection> {
+        self.why_cannot_lead(region, to).or_else(|| {
+            if self.rule_allows_leader(region, to) {
+                let pinned = self.pinned_leader(region).filter(|it| *it != to);
+                pinned.map(|_| Rejection::Pinned)
+            } else {
+                Some(Rejection::PlacementRule)
+            }
+        })
     }
 
     /// Returns whether the peer is the region's only voter on a preferred store.

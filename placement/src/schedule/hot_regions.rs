@@ -242,6 +242,10 @@ impl<'a> HotBalancer<'a> {
             || (!it.is_transfer() && !self.cluster.rule_allows_move(region, it.peer, to))
         {
             Some(Rejection::PlacementRule)
+        } else if (it.moves_leader() && self.cluster.pinned_leader(region).is_some())
+            || (!it.is_transfer() && self.cluster.is_pinned(region, it.peer.store))
+        {
+            Some(Rejection::Pinned)
         } else if it.is_transfer() {
             (!it.moves_leader()).then_some(Rejection::HasPeer)
         } else if self.cluster.is_avoided(region.region.id, to) {

@@ -66,8 +66,10 @@ impl IsolationPlanner<'_> {
                 (self.closeness(region, peer, peer.store), !leads, peer)
             })
             .collect();
-        close
-            .sort_by_key(|(before, follows, peer)| std::cmp::Reverse((*before, *follows, peer.id)));
+        close.sort_by_key(|(before, follows, peer)| {
+            let is_free = !self.cluster.is_pinned(region, peer.store);
+            std::cmp::Reverse((*before, is_free, *follows, peer.id))
+        });
         let (before, peer, (after, regions, to), losers) =
             close.into_iter().find_map(|(before, _, peer)| {
                 let (to, losers) = self.choose(region, peer, before);

@@ -1,8 +1,8 @@
 //! Moves replicas off stores that are low on space, before they refuse writes.
 //!
 //! The largest regions go first, to the store with the most room, and those whose move has failed go last.
-//! The peer that leaves need not be healthy, because a full disk makes it lag. Labels and isolation are never
-//! given up for space.
+//! Pinned replicas go only after the others. The peer that leaves need not be healthy, because a full disk
+//! makes it lag. Labels and isolation are never given up for space.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,7 +37,9 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
     regions.sort_by_cached_key(|region| {
         let mut stores = cluster.view.stores.keys();
         let has_failed = stores.any(|it| cluster.is_avoided(region.region.id, *it));
-        (has_failed, Reverse(region.stats.size_bytes))
+        let mut low = region.voters().filter(|it| excess.contains_key(&it.store));
+        let is_pinned = low.all(|it| cluster.is_pinned(region, it.store));
+        (has_failed, is_pinned, Reverse(region.stats.size_bytes))
     });
     let (loads, locations) = (
         StoreLoads::new(cluster, |held| held.regions),

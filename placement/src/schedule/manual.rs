@@ -3,7 +3,8 @@
 //! A request becomes either a decision with the rule [`Rule::Manual`] or a refusal whose message
 //! suggests a fix. While its operator runs, nothing else is planned for the region. Afterwards the
 //! rules skip the region for [`MANUAL_COOLDOWN`](crate::view::MANUAL_COOLDOWN) as long as all its voters are healthy, so that a manual
-//! change is not undone within seconds.
+//! change is not undone within seconds. Only a [pin](super::pins) keeps it longer. A request ignores
+//! the pins, because it replaces them.
 
 mod merging;
 mod moving;
@@ -33,7 +34,7 @@ pub use refusal::ManualRefusal;
 pub const SPLIT_KEYS_MAX: usize = 64;
 
 /// Maximum length of a split key in bytes. It exceeds the routing key of the longest permitted key.
-const SPLIT_KEY_BYTES_MAX: usize = 128 << 10;
+pub(crate) const SPLIT_KEY_BYTES_MAX: usize = 128 << 10;
 
 /// A manually requested action on a region.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@
 //! - Neither was split within `split_merge_interval_ms`. A new placement leader also waits that
 //!   long, because it has not seen the earlier splits.
 //! - Their boundary is not the edge of a keyspace or of a placement rule.
+//! - No pin keeps their boundary or one of their replicas.
 //!
 //! A region is merged into the neighbour that requires fewer peer moves, or else into the smaller
 //! one. Concurrent merges are limited to one per region, `merge_limit` in total and
@@ -183,6 +184,9 @@ impl<'a> Merger<'a> {
         {
             return Err(Rejection::Border);
         }
+        if self.cluster.view.pins.contains_key(border.1) {
+            return Err(Rejection::Pinned);
+        }
         if let Some(why) = self.why_ineligible(target) {
             return Err(why);
         }
@@ -252,6 +256,8 @@ impl<'a> Merger<'a> {
             Some(Rejection::NotSmall)
         } else if since_cut.is_some_and(|since| since < settings.split_merge_interval()) {
             Some(Rejection::RecentlySplit)
+        } else if self.cluster.has_pinned_replica(known) {
+            Some(Rejection::Pinned)
         } else if self.heat.is_hot(known) {
             Some(Rejection::Hot)
         } else if self.busy.contains(&id) || self.cluster.view.scattering.contains_key(&id) {

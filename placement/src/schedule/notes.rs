@@ -5,9 +5,9 @@ use tinykv_replica::StoreId;
 use super::heat::HotThreshold;
 use super::store_bytes::to_mib;
 use super::store_loads::StoreLoads;
-use super::{Cluster, backlog, blocked_repairs, eviction_blockers};
+use super::{Cluster, backlog, blocked_repairs, eviction_blockers, pin_difference};
 use super::{Health, Outage};
-use crate::state::{PlacementRule, StoreLifecycle};
+use crate::state::{Pin, PlacementRule, StoreLifecycle};
 use crate::view::{Purpose, RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
@@ -35,6 +35,7 @@ impl Cluster<'_> {
                 }
             )
         }));
+        notes.extend(self.pin_of(region).map(|it| pin_note(it, region)));
         if !self.lacks_majority(region) && region.voters().any(|it| self.is_silent(it.store)) {
             notes.push(format!(
                 "peers are replaced after {} s of silence",
@@ -161,6 +162,14 @@ impl Cluster<'_> {
             },
         ]
     }
+}
+
+fn pin_note(pin: &Pin, region: &RegionView) -> String {
+    let replicas = (pin.stores.iter()).map(|it| format!(", its replica on store {it}"));
+    let leader = pin.leader.map(|it| format!(", its leader on store {it}"));
+    let difference = pin_difference(pin, Some(region)).map(|it| format!(" (not met: {it})"));
+    let parts = String::from_iter(replicas.chain(leader).chain(difference));
+    format!("pinned until `region unpin`: its first key{parts}")
 }
 
 fn balance_note(scales: &StoreLoads, store: StoreId, what: &str) -> String {

@@ -26,10 +26,8 @@ pub(super) fn transfer(cluster: Cluster<'_>, planned: &[Decision], room: usize) 
     let mut loads = StoreLoads::from_leader_counts(cluster);
     let mut decisions = regions.into_iter().filter_map(|region| {
         let from = region.leader?.store;
-        let why_not = |store| {
-            why_unfit(cluster, region, store)
-                .or((!cluster.may_lead(region, store)).then_some(Rejection::NotCaughtUp))
-        };
+        let why_not =
+            |store| why_unfit(cluster, region, store).or(cluster.why_cannot_lead(region, store));
         let fit = region.voters().filter(|it| why_not(it.store).is_none());
         let (leaders, to) = fit
             .filter_map(|it| Some((*loads.counts.get(&it.store)?, it.store)))
@@ -76,14 +74,19 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
         PendingAdditions::new(cluster, planned, Purpose::Relief),
     );
     let mut decisions = cluster.limit_searches(regions).filter_map(|region| {
-        // The peer on the fullest store makes way, if the distances allow it.
+        // The peer on the fullest store makes way, if the distances allow it. A pinned one comes last.
         let leaving =
             |to| match why_unfit(cluster, region, to).or(additions.why_refused(to, region)) {
                 Some(why) => Err(why),
                 None => region
                     .voters()
                     .filter(|it| !locations.is_closer(region, *it, to))
-                    .max_by_key(|it| loads.counts.get(&it.store))
+                    .max_by_key(|it| {
+                        (
+                            !cluster.is_pinned(region, it.store),
+                            loads.counts.get(&it.store),
+                        )
+                    })
                     .ok_or(Rejection::Isolation),
             };
         let fit = loads

@@ -34,6 +34,8 @@ pub enum Rule {
     RuleBounds,
     /// The leader is not on a store that its placement rule prefers.
     PreferredLeader,
+    /// The leader is not on its pinned store.
+    PinnedLeader,
     /// No voter is on a store that the placement rule prefers for leaders.
     PreferredReplica,
     /// Replicas are closer to each other than they need to be.
@@ -54,7 +56,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules in order of importance, each with its description.
-    pub const ALL: [(Rule, &str); 20] = [
+    pub const ALL: [(Rule, &str); 21] = [
         (Rule::Manual, "executes a manual command"),
         (Rule::UnfinishedReplica, "promotes a learner"),
         (Rule::ExtraLearner, "removes a learner that is not needed"),
@@ -83,6 +85,7 @@ impl Rule {
             Rule::PreferredLeader,
             "moves leaders to the stores that `rule set` prefers",
         ),
+        (Rule::PinnedLeader, "returns leaders to their pinned stores"),
         (Rule::BadIsolation, "keeps replicas apart by labels"),
         (
             Rule::PreferredReplica,
@@ -113,6 +116,7 @@ impl Rule {
             Rule::LowSpace => "low-space",
             Rule::RuleBounds => "rule-bounds",
             Rule::PreferredLeader => "preferred-leader",
+            Rule::PinnedLeader => "pinned-leader",
             Rule::PreferredReplica => "preferred-replica",
             Rule::BadIsolation => "bad-isolation",
             Rule::Scatter => "scatter",
@@ -139,6 +143,7 @@ impl Rule {
             | Rule::LowSpace
             | Rule::RuleBounds
             | Rule::PreferredLeader
+            | Rule::PinnedLeader
             | Rule::PreferredReplica
             | Rule::BadIsolation
             | Rule::Scatter
@@ -222,6 +227,8 @@ pub enum Rejection {
     Score(i64),
     /// The store already has a peer of the region.
     HasPeer,
+    /// The store has no peer of the region, so it cannot lead.
+    NoPeer,
     /// The store is not up.
     NotUp,
     /// Other stores cannot reach the store.
@@ -255,6 +262,8 @@ pub enum Rejection {
     Isolation,
     /// The region's placement rule excludes the store, or prefers another.
     PlacementRule,
+    /// A pin keeps the replica, the leader or the bound in place.
+    Pinned,
     /// Removing the store's peer would leave too few healthy voters.
     Needed,
     /// The boundary to the region is the edge of a keyspace or of a placement rule, or a gap.
@@ -287,6 +296,7 @@ impl fmt::Display for Rejection {
         match self {
             Rejection::Score(score) => write!(f, "score {score}"),
             Rejection::HasPeer => f.write_str("has a peer already"),
+            Rejection::NoPeer => f.write_str("has no peer of the region"),
             Rejection::NotUp => f.write_str("not up"),
             Rejection::Unreachable => f.write_str("other stores cannot reach it"),
             Rejection::Busy => f.write_str("busy"),
@@ -308,6 +318,7 @@ impl fmt::Display for Rejection {
             Rejection::Evicted => f.write_str("its leaders are evicted"),
             Rejection::Isolation => f.write_str("too close to other replicas"),
             Rejection::PlacementRule => f.write_str("against the placement rule"),
+            Rejection::Pinned => f.write_str("against a pin"),
             Rejection::Needed => f.write_str("its peer is needed"),
             Rejection::Border => f.write_str("the border stays"),
             Rejection::NotSmall => f.write_str("not small"),

@@ -140,9 +140,9 @@ fn projected_counts(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
 }
 
 /// The rank of a voter, lowest removed first: whether it is healthy, whether its store stays and is
-/// allowed, its distance from the others, whether it is the last preferred one, whether it leads, and
-/// the negated region count of its store.
-type VoterRank = (bool, bool, Reverse<Closeness>, bool, bool, i64);
+/// allowed, its distance from the others, whether it is the last preferred one, whether it is pinned,
+/// whether it leads, and the negated region count of its store.
+type VoterRank = (bool, bool, Reverse<Closeness>, bool, bool, bool, i64);
 
 struct Checker<'a> {
     cluster: Cluster<'a>,
@@ -243,8 +243,8 @@ impl<'a> Checker<'a> {
     }
 
     /// Removes the least useful of the surplus voters. In order of priority, that is one that is
-    /// unhealthy, is on a draining store, is closest to the others, is a follower, or is on the
-    /// fullest store.
+    /// unhealthy, is on a draining store, is closest to the others, is not pinned, is a follower, or
+    /// is on the fullest store.
     fn remove_extra(&self, region: &RegionView) -> Option<(Action, Reason)> {
         let mut reason = self.reason(region, Rule::ExtraReplica);
         let mut ranked: Vec<(VoterRank, Peer)> = Vec::new();
@@ -263,18 +263,20 @@ impl<'a> Checker<'a> {
             let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
             let close = Reverse(self.closeness(region, Some(peer), peer.store));
             let fewest = -self.regions_on(peer.store);
-            ranked.push(((healthy, staying, close, is_preferred, leads, fewest), peer));
+            let pinned = self.cluster.is_pinned(region, peer.store);
+            let rank = (healthy, staying, close, is_preferred, pinned, leads, fewest);
+            ranked.push((rank, peer));
         }
         // On a tie, remove the newest peer.
         ranked.sort_by_key(|(rank, peer)| (*rank, Reverse(peer.id)));
         let mut ranked = ranked.into_iter();
         let (rank, peer) = ranked.next()?;
-        reason.chosen = Some((peer.store, rank.5));
+        reason.chosen = Some((peer.store, rank.6));
         reason
             .rejected
             .extend(ranked.map(|(rank, peer)| RejectedStore {
                 store: peer.store,
-                why: Rejection::Score(rank.5),
+                why: Rejection::Score(rank.6),
             }));
         Some((self.removal_action(region, peer)?, reason))
     }

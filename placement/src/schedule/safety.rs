@@ -4,6 +4,7 @@ use tinykv_raft::PeerId;
 use tinykv_replica::{Peer, PeerRole, StoreId};
 
 use super::cluster::Cluster;
+use super::reason::Rejection;
 use crate::view::{RegionView, StoreState};
 
 impl Cluster<'_> {
@@ -14,8 +15,15 @@ impl Cluster<'_> {
 
     /// Returns whether the store has a voter that could become the leader.
     pub(super) fn may_lead(self, region: &RegionView, store: StoreId) -> bool {
-        let peer = region.region.peer_on(store);
-        peer.is_some_and(|peer| self.is_healthy(region, peer))
+        self.why_cannot_lead(region, store).is_none()
+    }
+
+    /// Returns the reason why the store has no voter that could become the leader.
+    pub(super) fn why_cannot_lead(self, region: &RegionView, store: StoreId) -> Option<Rejection> {
+        match region.region.peer_on(store) {
+            None => Some(Rejection::NoPeer),
+            Some(peer) => (!self.is_healthy(region, peer)).then_some(Rejection::NotCaughtUp),
+        }
     }
 
     /// Like [`Cluster::is_healthy`], but also accepts peers that are not voters.

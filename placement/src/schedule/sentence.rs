@@ -34,6 +34,7 @@ impl Operator {
             Rule::PreferredLeader | Rule::PreferredReplica => {
                 "its placement rule prefers a leader there"
             }
+            Rule::PinnedLeader => "its leader is pinned there",
             Rule::BadIsolation => "its replicas were closer together than necessary",
             Rule::BalanceLeaders => "the leaders were spread unevenly",
             Rule::BalanceRegions => "the replicas were spread unevenly",

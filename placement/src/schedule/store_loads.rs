@@ -240,8 +240,7 @@ impl StoreLoads {
             let targets = region.voters().map(|it| it.store).filter(|to| {
                 *to != from
                     && self.counts.get(to) <= self.counts.get(&from)
-                    && cluster.may_lead(region, *to)
-                    && cluster.rule_allows_leader(region, *to)
+                    && cluster.why_not_lead(region, *to).is_none()
             });
             transfers
                 .entry(from)

@@ -59,6 +59,7 @@ have_headers! {
     placement::GiveUpResponse,
     placement::KeepPrefixResponse,
     placement::LabelStoreResponse,
+    placement::PinsResponse,
     placement::RemoveTombstonesResponse,
     placement::ScatterResponse,
     pdpb::PutClusterConfigResponse,

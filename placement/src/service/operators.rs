@@ -10,13 +10,14 @@ use tinykv_proto::placement;
 use tinykv_raft::GroupId;
 use tonic::Status;
 
-use super::{ELECTION_WAIT_MAX, Service, error_header, to_millis, unavailable};
+use super::{ELECTION_WAIT_MAX, Service, error_header, refusal_header, to_millis, unavailable};
 use crate::convert::manual_from_proto;
 use crate::coordinator::{CancelRefusal, OperatorRef, OperatorSelector};
 use crate::leadership::Leadership;
 use crate::schedule::ClusterModel;
 use crate::schedule::{
-    Action, EndedOperator, ManualRefusal, ManualRequest, Operator, OperatorOutcome, check_available,
+    Action, EndedOperator, ManualRefusal, ManualRequest, Operator, OperatorIds, OperatorOutcome,
+    check_available,
 };
 
 impl Service {
@@ -68,19 +69,66 @@ impl Service {
         }
         let ids = self.leader_loop().operator_ids(&leadership).await;
         let ids = ids.map_err(|error| unavailable(&error))?;
-        let group = self.group();
-        let settings = *group.state().read().settings();
-        let now = group.now();
-        if let Err(reason) = leadership.admit_manual(region, &request, ids, &settings, now) {
-            return refuse(header, refusal_kind(&reason), reason.to_string());
+        let pins_goal = message.pin && request.can_be_pinned();
+        self.admit_and_pin(&leadership, header, region, &request, ids, pins_goal)
+            .await
+    }
+
+    /// Starts the operator, unless its goal is met already, and then brings the pins in line with it.
+    async fn admit_and_pin(
+        &self,
+        leadership: &Leadership,
+        header: pdpb::ResponseHeader,
+        region: GroupId,
+        request: &ManualRequest,
+        ids: OperatorIds,
+        pins_goal: bool,
+    ) -> Result<placement::AddOperatorResponse, Status> {
+        let refuse = |header| {
+            Ok(placement::AddOperatorResponse {
+                header: Some(header),
+                ..placement::AddOperatorResponse::default()
+            })
+        };
+        let _turn = self.lock_pins(leadership).await;
+        let (settings, pins_goal) = {
+            let state = self.group().state().read();
+            (*state.settings(), pins_goal && state.supports_pins())
+        };
+
+        // The limits come first, so that no operator starts whose goal cannot be pinned.
+        let fits = {
+            let coordinator = leadership.coordinator();
+            let view = coordinator.view();
+            view.pins
+                .check(&view.pin_changes(region, request, None, pins_goal))
+        };
+        if let Err(refusal) = fits {
+            return refuse(refusal_header(header, &refusal));
         }
-        let coordinator = leadership.coordinator();
-        let begun = coordinator
-            .find(ids.operator)
-            .map(|found| show(coordinator.view(), found, now));
+        let now = self.group().now();
+        if let Err(reason) = leadership.admit_manual(region, request, ids, &settings, now) {
+            let kind = refusal_kind(&reason);
+            return refuse(error_header(header, kind, reason.to_string()));
+        }
+
+        // The pins follow, so that a refused request changes none. The operator and the pause after it
+        // protect the region meanwhile.
+        let (operator, changes) = {
+            let coordinator = leadership.coordinator();
+            let (view, begun) = (coordinator.view(), coordinator.find(ids.operator));
+            let action = begun.map(|found| match found {
+                OperatorRef::Running(operator) => &operator.action,
+                OperatorRef::Ended(ended) => &ended.operator.action,
+            });
+            let changes = view.pin_changes(region, request, action, pins_goal);
+            (begun.map(|found| show(view, found, now)), changes)
+        };
+        let header = self.store_pins(header, changes).await?;
         Ok(placement::AddOperatorResponse {
+            is_pinned: pins_goal && header.error.is_none(),
             header: Some(header),
-            operator: begun,
+            operator,
         })
     }
 

@@ -190,6 +190,13 @@ impl placement::placement_server::Placement for Service {
         audited(request, |it| self.kept_prefixes(it)).await
     }
 
+    async fn pins(
+        &self,
+        request: Request<placement::PinsRequest>,
+    ) -> Result<Response<placement::PinsResponse>, Status> {
+        audited(request, |it| self.change_pins(it)).await
+    }
+
     async fn change_rule(
         &self,
         request: Request<placement::ChangeRuleRequest>,

@@ -17,6 +17,7 @@ use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 use super::access::decode_policy;
 use super::archive::ArchiveRow;
 use super::backups::Backups;
+use super::pins::{self, PinChanges};
 use super::placement_rules::PlacementRule;
 use super::records::{MemberRecord, StoreLifecycle, StoreRecord, decode_labels, encode_labels};
 use super::rows::DecodeError;
@@ -158,6 +159,8 @@ pub enum Command {
         /// The rule's prefix.
         prefix: Bytes,
     },
+    /// Sets and releases pins, all or none. Needs cluster version 10.
+    ChangePins(PinChanges),
     /// Raises the safe point, below which transactional keys cannot be read. Needs cluster
     /// version 4.
     RaiseSafePoint {
@@ -271,6 +274,7 @@ impl Command {
             }
             Command::UpdateRegions { regions } => out.list(regions, Encoder::region),
             Command::SetRule(rule) => rule.encode(&mut out),
+            Command::ChangePins(changes) => pins::encode_changes(changes, &mut out),
             Command::KeepPrefix { prefix }
             | Command::RemoveRule { prefix }
             | Command::ReleasePrefix { prefix } => {
@@ -409,6 +413,7 @@ impl Command {
                 number: from.u64()?,
                 bound_ms: from.u64()?,
             },
+            34 => Command::ChangePins(pins::decode_changes(&mut from)?),
             _ => return Err(from.error("unknown kind of command").into()),
         };
         from.end()?;
@@ -453,6 +458,7 @@ impl Command {
             Command::BeginLeadership { .. } => 31,
             Command::SetArchive(_) => 32,
             Command::SetPrimaryConfiguration { .. } => 33,
+            Command::ChangePins(_) => 34,
         }
     }
 }

@@ -48,6 +48,8 @@ impl State {
             members: _,
             removed_members: _,
             routes: _,
+            // Pins name this cluster's bounds and stores.
+            pins: _,
             rows: _,
             revision: _,
             lineage: _,

@@ -20,13 +20,14 @@
 //! | `q` | on a standby, its primary's users and settings; no row: none |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
+//! | `t` + bound | a pin |
 //! | `v` | the active cluster version; no row: 1 |
 //! | `x` + member id | the last record of a removed member |
 //!
 //! Ids are big-endian, so rows of one kind are sorted by id. Every value has a format version.
 //!
-//! Stores keep a copy of all rows except the regions. A new kind of row is therefore copied, and
-//! survives a rebuild, without any further code.
+//! Stores keep a copy of all rows except the regions and the pins, which are too many for a heartbeat.
+//! A new kind of row is therefore copied, and survives a rebuild, without any further code.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ use super::kept_prefixes::KeptPrefixes;
 use super::lineage::Lineage;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
-use super::{ArchiveRow, Backups, FIRST_ID, PlacementRule, PlacementRules, State};
+use super::{ArchiveRow, Backups, FIRST_ID, Pin, PlacementRule, PlacementRules, State};
 
 const VERSION: u8 = 1;
 
@@ -64,6 +65,7 @@ const PLACEMENT_RULES: u8 = b'p';
 const PRIMARY_CONFIGURATION: u8 = b'q';
 const REGION: u8 = b'r';
 const STORE: u8 = b's';
+const PIN: u8 = b't';
 const CLUSTER_VERSION: u8 = b'v';
 const REMOVED_MEMBER: u8 = b'x';
 
@@ -126,6 +128,18 @@ impl RowChange {
         put(PLACEMENT_RULES, None, |out| {
             out.list(rules.declared().values(), |out, it| it.encode(out))
         })
+    }
+
+    /// Returns the change that stores or releases the pin of a bound.
+    pub(super) fn set_pin(bound: &[u8], pin: Option<&Pin>) -> RowChange {
+        let key = Bytes::from([&[PIN], bound].concat());
+        match pin {
+            Some(pin) => RowChange::Put(Row {
+                key,
+                value: value(PIN, |out| pin.encode(out)),
+            }),
+            None => RowChange::Delete { key },
+        }
     }
 
     pub(super) fn put_history(history: &History) -> RowChange {
@@ -254,7 +268,9 @@ impl State {
     /// Returns all rows, as changes to an empty state.
     pub(crate) fn all_rows(&self) -> impl Iterator<Item = RowChange> {
         let regions = self.routes.regions().map(RowChange::put_region);
-        self.copied_rows().map(RowChange::Put).chain(regions)
+        let pins = (self.pins.iter()).map(|(bound, pin)| RowChange::set_pin(bound, Some(pin)));
+        let copied = self.copied_rows().map(RowChange::Put);
+        copied.chain(regions).chain(pins)
     }
 
     /// Applies changes to the copied rows. Returns the row of the next revision, if they need one.
@@ -276,7 +292,7 @@ impl State {
     fn track_row(&mut self, change: &RowChange) -> bool {
         let (RowChange::Put(Row { key, .. }) | RowChange::Delete { key }) = change;
         match change {
-            _ if key.starts_with(&[REGION]) => return false,
+            _ if matches!(key.first(), Some(&(REGION | PIN))) => return false,
             RowChange::Put(row) => self.rows.insert(key.clone(), row.value.clone()),
             RowChange::Delete { .. } => self.rows.remove(key),
         };
@@ -343,6 +359,10 @@ impl State {
             REGION => {
                 self.routes.insert(from.region()?);
             }
+            PIN => {
+                let pin = Pin::decode(&mut from)?;
+                Arc::make_mut(&mut self.pins).set(&row.key[1..], Some(pin));
+            }
             STORE => {
                 let mut store = StoreRecord::decode(&mut from)?;
                 store.process = decode_process(&mut from)?;
@@ -375,11 +395,15 @@ fn key(kind: u8, id: Option<u64>) -> Bytes {
 }
 
 fn put(kind: u8, id: Option<u64>, encode: impl FnOnce(&mut Encoder)) -> RowChange {
+    RowChange::Put(Row {
+        key: key(kind, id),
+        value: value(kind, encode),
+    })
+}
+
+fn value(kind: u8, encode: impl FnOnce(&mut Encoder)) -> Bytes {
     let mut out = Encoder::new(VERSION);
     out.u8(kind);
     encode(&mut out);
-    RowChange::Put(Row {
-        key: key(kind, id),
-        value: out.finish(),
-    })
+    out.finish()
 }

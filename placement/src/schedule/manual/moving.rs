@@ -15,7 +15,8 @@ const CANDIDATES_MAX: usize = 64;
 
 impl RequestChecker<'_> {
     /// Returns the best allowed move, or the refusal of the best one. It replaces an unhealthy peer,
-    /// keeps replicas apart, keeps the leader and evens out the stores, in that order of importance.
+    /// keeps replicas apart, keeps pinned replicas and the leader, and evens out the stores, in that order
+    /// of importance.
     pub(super) fn move_peer(
         &self,
         from: Option<StoreId>,
@@ -39,6 +40,7 @@ impl RequestChecker<'_> {
                 cluster.state(to) != StoreState::Up || !cluster.is_allowed(region, to),
                 self.is_healthy(old),
                 locations.is_closer(region, old, to),
+                cluster.is_pinned(region, old.store),
                 region.leader.is_some_and(|it| it.id == old.id),
                 Reverse(count(old.store)),
                 count(to),

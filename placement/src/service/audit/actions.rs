@@ -24,7 +24,7 @@ impl Action for placement::AddOperatorRequest {
             0 => format!("the region of {}", quoted(&self.key)),
             id => format!("region {id}"),
         };
-        Some(match self.action.as_ref()? {
+        let action = match self.action.as_ref()? {
             Split(split) if split.keys.is_empty() => format!("split {region} in the middle"),
             Split(split) => format!(
                 "split {region} at {}",
@@ -41,7 +41,8 @@ impl Action for placement::AddOperatorRequest {
                 store(it.to_store_id)
             ),
             Merge(it) => format!("merge {region} into region {}", it.target_region_id),
-        })
+        };
+        Some(action + if self.pin { ", and pin it" } else { "" })
     }
 }
 
@@ -129,6 +130,18 @@ impl Action for placement::KeepPrefixRequest {
             Keeping::Begin => Some(format!("keep the prefix {prefix} in one region")),
             Keeping::End => Some(format!("stop keeping the prefix {prefix} in one region")),
         }
+    }
+}
+
+impl Action for placement::PinsRequest {
+    fn action(&self) -> Option<String> {
+        let parts = [("pin", &self.pin), ("release the pins at", &self.release)];
+        let parts = parts.into_iter().filter(|(_, bounds)| !bounds.is_empty());
+        let parts = parts.map(|(verb, bounds)| {
+            let bounds = list(bounds.iter().map(|it| quoted(it)));
+            format!("{verb} {bounds}")
+        });
+        Some(Vec::from_iter(parts).join("; ")).filter(|it| !it.is_empty())
     }
 }
 
