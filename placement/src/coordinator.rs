@@ -342,7 +342,8 @@ impl Coordinator {
     }
 
     /// Starts a manual operator and returns its first order. The operator can then be found by its
-    /// id, whether it is running or has already ended.
+    /// id, whether it is running or has already ended. A goal that is already met gets no operator,
+    /// but the same pause as after one.
     pub fn admit_manual(
         &mut self,
         region: GroupId,
@@ -351,21 +352,26 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> Result<Option<Order>, ManualRefusal> {
-        let decision =
-            decide(&self.view, settings, region, request, now).inspect_err(|refusal| {
-                let (kind, stores) = match *request {
-                    ManualRequest::Split { .. } => ("split", Vec::new()),
-                    ManualRequest::Merge { .. } => ("merge", Vec::new()),
-                    ManualRequest::TransferLeader { to } => ("transfer-leader", vec![to]),
-                    ManualRequest::AddPeer { to } => ("add-replica", vec![to]),
-                    ManualRequest::RemovePeer { from } => ("remove-peer", vec![from]),
-                    ManualRequest::MovePeer { from, to } => {
-                        ("replace-replica", from.into_iter().chain(to).collect())
-                    }
-                };
-                self.record_refusal(kind, Some(region), stores, refusal.to_string(), now);
-            })?;
-        Ok(self.admit(decision, ids, settings, now))
+        let refusal = match decide(&self.view, settings, region, request, now) {
+            Ok(decision) => return Ok(self.admit(decision, ids, settings, now)),
+            Err(ManualRefusal::AlreadyMet { .. }) => {
+                self.view.extend_cooldown(region, now);
+                return Ok(None);
+            }
+            Err(refusal) => refusal,
+        };
+        let (kind, stores) = match *request {
+            ManualRequest::Split { .. } => ("split", Vec::new()),
+            ManualRequest::Merge { .. } => ("merge", Vec::new()),
+            ManualRequest::TransferLeader { to } => ("transfer-leader", vec![to]),
+            ManualRequest::AddPeer { to } => ("add-replica", vec![to]),
+            ManualRequest::RemovePeer { from } => ("remove-peer", vec![from]),
+            ManualRequest::MovePeer { from, to } => {
+                ("replace-replica", from.into_iter().chain(to).collect())
+            }
+        };
+        self.record_refusal(kind, Some(region), stores, refusal.to_string(), now);
+        Err(refusal)
     }
 
     /// Cancels an operator. Its completed steps stay in effect, and it sends no further orders.

@@ -305,6 +305,14 @@ impl ClusterView {
         }
     }
 
+    /// Like [`ClusterView::start_cooldown`], but a recent removal stays intentional.
+    pub fn extend_cooldown(&mut self, region: GroupId, now: Duration) {
+        match self.cooldowns.get_mut(&region) {
+            Some(cooldown) if cooldown.until > now => cooldown.until = now + MANUAL_COOLDOWN,
+            _ => self.start_cooldown(region, now),
+        }
+    }
+
     /// Returns the number of peers and leaders on each store.
     pub fn store_counts(&self) -> BTreeMap<StoreId, Counts> {
         let mut counts = self.store_counts_for(std::iter::empty());

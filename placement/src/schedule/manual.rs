@@ -95,6 +95,9 @@ pub fn decide(
     let region = check_available(view, id)?;
     let cluster = Cluster::new(view, settings, now);
     let case = RequestChecker { cluster, region };
+    if case.is_met(request) {
+        return Err(ManualRefusal::AlreadyMet { region: id });
+    }
     let action = match request {
         ManualRequest::Split { keys } => case.split(keys)?,
         ManualRequest::TransferLeader { to } => case.transfer(*to)?,
@@ -145,6 +148,26 @@ struct RequestChecker<'a> {
 }
 
 impl RequestChecker<'_> {
+    /// Returns whether the region already has the leader or the peers that the request asks for.
+    fn is_met(&self, request: &ManualRequest) -> bool {
+        let votes = |store| self.region.voters().any(|it| it.store == store);
+        let has_left = |store| {
+            self.cluster.view.stores.contains_key(&store)
+                && self.region.region.peer_on(store).is_none()
+        };
+        match *request {
+            ManualRequest::TransferLeader { to } => {
+                self.region.leader.is_some_and(|it| it.store == to)
+            }
+            ManualRequest::AddPeer { to } => votes(to),
+            ManualRequest::RemovePeer { from } => has_left(from),
+            ManualRequest::MovePeer { from, to } => {
+                to.is_some_and(votes) && from.is_none_or(has_left)
+            }
+            ManualRequest::Split { .. } | ManualRequest::Merge { .. } => false,
+        }
+    }
+
     fn split(&self, keys: &[Bytes]) -> Result<Action, ManualRefusal> {
         let region = &self.region.region;
         if keys.len() > SPLIT_KEYS_MAX {
@@ -213,14 +236,10 @@ impl RequestChecker<'_> {
     fn transfer(&self, to: StoreId) -> Result<Action, ManualRefusal> {
         let peer = self.peer_on(to)?;
         let (region, store) = (self.region.region.id, to);
-        let leader = self.region.leader.expect("check_free was asked");
-        if leader.id == peer.id {
-            return Err(ManualRefusal::LeadsAlready {
-                region,
-                store,
-                peer: peer.id,
-            });
-        }
+        let leader = self
+            .region
+            .leader
+            .expect("an available region has a leader");
         self.check_up(to)?;
         if self.cluster.view.evicted.contains(&to) {
             return Err(ManualRefusal::Evicted { store });

@@ -18,7 +18,9 @@ use super::plans::try_command;
 use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
 use crate::convert::rules::rule_command;
-use crate::schedule::{Cluster, ManualRequest, MoveSpeed, Simulation, blocked_repairs, decide};
+use crate::schedule::{
+    Cluster, ManualRefusal, ManualRequest, MoveSpeed, Simulation, blocked_repairs, decide,
+};
 use crate::state::{Command, State, StoreLifecycle, StoreRecord};
 
 /// Maximum number of decisions, and of blocked regions, listed in a forecast.
@@ -173,7 +175,11 @@ impl Service {
             &manual,
             simulation.now,
         );
-        simulation.begin(decided.map_err(|refusal| refusal.to_string())?);
+        match decided {
+            Ok(decision) => simulation.begin(decision),
+            Err(ManualRefusal::AlreadyMet { .. }) => {}
+            Err(refusal) => return Err(refusal.to_string()),
+        }
         Ok(totals(&simulation, simulation.now))
     }
 }

@@ -363,16 +363,13 @@ async fn invalid_operator_requests_are_refused_with_the_reason() {
     let found = region(&placement, parent.id).await;
     assert!(found.leader.is_some(), "a look-up waits for the leader");
     let cases = [
-        (to(store.id), "leads region"),
         (to(away.id), "has no peer of region"),
         (to(nobody), "does not exist"),
-        (add(store.id), "has peer"),
         (add(away.id), "is joined: name a store that is up"),
         (add(nobody), "does not exist"),
         (remove(store.id), "needs its voter"),
-        (remove(away.id), "has no peer"),
         (moved(store.id, store.id), "name a store that has none"),
-        (moved(away.id, store.id), "has no peer"),
+        (moved(away.id, away.id), "has no peer"),
         (moved(store.id, away.id), "is joined"),
         (at_keys(&[b"\0"]), "lies outside"),
     ];
@@ -380,6 +377,16 @@ async fn invalid_operator_requests_are_refused_with_the_reason() {
         let (kind, sentence) = hand.refused(parent.id, action).await;
         assert_eq!(kind, ErrorType::InvalidValue, "{sentence}");
         assert!(sentence.contains(expected), "{sentence}");
+    }
+    let met = [
+        to(store.id),
+        add(store.id),
+        remove(away.id),
+        moved(away.id, store.id),
+    ];
+    for action in met {
+        let reply = hand.add(parent.id, action).await;
+        assert_eq!((error(reply.header), reply.operator), (None, None));
     }
     let (kind, _) = hand.refused(nobody, add(away.id)).await;
     assert_eq!(kind, ErrorType::RegionNotFound);

@@ -224,15 +224,11 @@ pub enum ManualRefusal {
         /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
-    /// The store's peer is already the leader.
-    #[error("peer {peer} on store {store} leads region {region} already: name another store")]
-    LeadsAlready {
+    /// The request needs no operator. Its caller sees a success.
+    #[error("region {region} is already as the request wants it")]
+    AlreadyMet {
         /// The region.
         region: GroupId,
-        /// The requested store.
-        store: StoreId,
-        /// The leader.
-        peer: PeerId,
     },
     /// The peer is not a caught-up voter, so it cannot lead.
     #[error(

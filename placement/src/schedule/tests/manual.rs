@@ -163,11 +163,7 @@ fn an_unsuitable_store_is_refused_with_the_reason() {
         "store 4 has no peer of region 1: it is on stores 1, 2 and 3"
     );
     assert_eq!(
-        refused(&world, to(1)),
-        "peer 101 on store 1 leads region 1 already: name another store"
-    );
-    assert_eq!(
-        refused(&world, add(2)),
+        refused(&world, moved(1, 2)),
         "store 2 has peer 102 of region 1 already: name a store that has none (the region is on \
          stores 1, 2 and 3)"
     );
@@ -196,6 +192,26 @@ fn an_unsuitable_store_is_refused_with_the_reason() {
         refused(&world, to(3)),
         "peer 103 on store 3 cannot lead region 1 now: it is not a caught-up voter"
     );
+}
+
+#[test]
+fn a_goal_that_is_met_needs_no_operator() {
+    let mut world = world();
+    let anywhere_to = |store| ManualRequest::MovePeer {
+        from: None,
+        to: Some(StoreId(store)),
+    };
+    let is_met = |world: &World, request: &ManualRequest| {
+        let decided = decide(&world.view, &world.settings, ONE, request, NOW);
+        decided == Err(ManualRefusal::AlreadyMet { region: ONE })
+    };
+    for request in [to(1), add(2), remove(4), moved(4, 2), anywhere_to(2)] {
+        assert!(is_met(&world, &request), "{request:?}");
+    }
+    world.learner(1, 4);
+    for request in [to(2), add(4), remove(4), moved(4, 2), anywhere_to(4)] {
+        assert!(!is_met(&world, &request), "{request:?}");
+    }
 }
 
 #[test]
@@ -324,7 +340,7 @@ fn a_move_chooses_the_stores_that_it_does_not_name() {
 
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2, 3]);
-    for request in [request(None), request(Some(2)), moved(1, 2), add(2)] {
+    for request in [request(None), moved(1, 2)] {
         assert!(refused(&world, request).starts_with("every store has a replica of region 1"));
     }
 }
