@@ -79,11 +79,6 @@ fn region_blocker(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
     if known.leader.is_none() {
         return Some(format!("region {region} has no known leader"));
     }
-    if cluster.is_in_cooldown(known) {
-        return Some(format!(
-            "region {region} is left alone for a minute after a manual command"
-        ));
-    }
     // A new leader has not reported yet which peers are caught up.
     if cluster.now.saturating_sub(known.leader_since) < cluster.settings.leader_settle() {
         return None;

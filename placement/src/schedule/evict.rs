@@ -94,8 +94,7 @@ impl<'a> Evictor<'a> {
     /// Returns a transfer if the region's leader must leave its store and has a successor.
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
         let from = region.leader?.store;
-        let held = region.is_joint() || self.cluster.is_in_cooldown(region);
-        if held || !must_evict_leaders(self.cluster.view, from) {
+        if region.is_joint() || !must_evict_leaders(self.cluster.view, from) {
             return None;
         }
         let (successor, losers) = self.choose_successor(region);
@@ -153,11 +152,6 @@ impl<'a> Evictor<'a> {
 
     fn blocker(&self, region: &RegionView) -> Option<String> {
         let id = region.region.id;
-        if self.cluster.is_in_cooldown(region) {
-            return Some(format!(
-                "region {id} is left alone for a minute after a manual command"
-            ));
-        }
         let (successor, losers) = self.choose_successor(region);
         if region.is_joint() || successor.is_some() {
             return None;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tinykv_raft::GroupId;
 
+use super::evict::must_evict_leaders;
 use super::memory::SplitPermit;
 use super::patrol::Patrol;
 use super::{Cluster, Operators};
-use crate::state::Settings;
+use crate::state::{Settings, StoreLifecycle};
 use crate::view::{ClusterView, RegionView};
 
 /// A [`ClusterView`] with the running operators.
@@ -35,14 +36,15 @@ impl ClusterModel {
     }
 
     /// Returns whether the rules must currently skip the region. A region is never skipped if it
-    /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
-    /// led from a full or stalled store. Such a region may not accept writes until it is repaired.
+    /// has an unhealthy voter or a damaged peer, or lacks voters that were not removed manually. Such
+    /// a region may not accept writes until it is repaired. Nor does an eviction or a drain wait.
     pub fn is_in_cooldown(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
         let Some(alone) = self.cooldowns.get(&region.region.id) else {
             return false;
         };
-        let leader = region.leader.and_then(|it| self.stores.get(&it.store));
-        if leader.is_some_and(|store| store.stats.cannot_write()) {
+        let is_evicted = (region.leader).is_some_and(|it| must_evict_leaders(self, it.store));
+        let mut stores = (region.region.peers.iter()).filter_map(|it| self.stores.get(&it.store));
+        if is_evicted || stores.any(|it| it.record.life == StoreLifecycle::Leaving) {
             return false;
         }
         let is_whole = region.voters().count() >= self.voters_wanted(region) as usize;

@@ -38,8 +38,16 @@ fn a_blocked_drain_reports_its_reasons() {
              store 1 (has a peer already), store 2 (has a peer already), store 3 (has a peer \
              already), store 4 (not up)",
             "region 2 has no known leader",
-            "region 3 is left alone for a minute after a manual command",
+            "no store can take the peer of region 3 (wanted 3, voters 3, learners 0, healthy 3): \
+             store 1 (has a peer already), store 2 (has a peer already), store 3 (has a peer \
+             already), store 4 (not up)",
         ]
+    );
+    world.beat(4);
+    assert_eq!(
+        world.repairs()[1],
+        "3: move 1 to 4 (offline-replica)",
+        "a manual command delays no drain"
     );
 }
 

@@ -87,19 +87,18 @@ fn a_blocked_eviction_reports_its_reasons() {
                 store 1 (its leaders are evicted)";
     assert_eq!(blocked(&world), [only], "store 4 can lead region 2");
     world.view.start_cooldown(GroupId(2), NOW);
-    assert_eq!(
-        blocked(&world).len(),
-        1,
-        "a region that is not healthy is not left alone"
-    );
     for store in 2..=3 {
         world.beat(store);
     }
+    assert_eq!(blocked(&world), [""; 0]);
     assert_eq!(
-        blocked(&world),
-        ["region 2 is left alone for a minute after a manual command"]
+        evictions(&world),
+        [
+            "1: leader 1 to 3 (evict-leaders)",
+            "2: leader 1 to 4 (evict-leaders)"
+        ],
+        "a manual command delays no eviction"
     );
-    assert_eq!(world.planned()[0], "1: leader 1 to 3 (evict-leaders)");
 }
 
 #[test]
