@@ -5,7 +5,7 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
-use super::ClusterModel;
+use super::{ClusterModel, Rejection};
 use crate::state::{Settings, StoreLifecycle};
 use crate::view::{RegionView, StoreState};
 
@@ -46,6 +46,15 @@ impl<'a> Cluster<'a> {
     /// Returns a store's current state.
     pub(super) fn state(self, store: StoreId) -> StoreState {
         self.view.store_state(store, self.settings, self.now)
+    }
+
+    /// Returns the reason why a store's state keeps it from taking peers or leaders.
+    pub(super) fn why_not_up(self, store: StoreId) -> Option<Rejection> {
+        match self.state(store) {
+            StoreState::Up => None,
+            StoreState::Offline => Some(Rejection::Draining),
+            _ => Some(Rejection::NotUp),
+        }
     }
 
     /// See [`crate::view::Reachability::is_unreachable`].

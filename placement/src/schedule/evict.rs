@@ -132,22 +132,28 @@ impl<'a> Evictor<'a> {
         for (store, leaders) in &self.loads.counts {
             let is_avoided = self.cluster.is_avoided(region.region.id, *store);
             let rank = (is_avoided, !self.cluster.is_preferred(region, *store));
-            if self.cluster.may_lead(region, *store) {
-                fit.push((rank, *leaders, *store))
-            } else {
-                losers.push(RejectedStore {
-                    store: *store,
-                    why: Rejection::NotCaughtUp,
-                })
+            match self.cluster.why_cannot_lead(region, *store) {
+                None => fit.push((rank, *leaders, *store)),
+                Some(why) => losers.push(RejectedStore { store: *store, why }),
             }
         }
         fit.sort_unstable();
-        losers.extend(fit.iter().skip(1).map(|(_, leaders, store)| RejectedStore {
-            store: *store,
-            why: Rejection::Score(i64::from(*leaders)),
-        }));
-        let best = fit.first().map(|(_, leaders, store)| (*leaders, *store));
-        (best, losers)
+        let Some(&(best_rank, leaders, best)) = fit.first() else {
+            return (None, losers);
+        };
+        losers.extend(
+            fit[1..]
+                .iter()
+                .map(|&(rank, leaders, store)| RejectedStore {
+                    store,
+                    why: match rank {
+                        _ if rank == best_rank => Rejection::Score(i64::from(leaders)),
+                        (true, _) if !best_rank.0 => Rejection::Avoided,
+                        _ => Rejection::PlacementRule,
+                    },
+                }),
+        );
+        (Some((leaders, best)), losers)
     }
 
     fn blocker(&self, region: &RegionView) -> Option<String> {

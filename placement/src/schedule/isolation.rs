@@ -127,10 +127,18 @@ impl IsolationPlanner<'_> {
             losers.push(RejectedStore { store: *store, why });
         }
         fit.sort_unstable();
-        losers.extend(fit.iter().skip(1).map(|(_, regions, store)| RejectedStore {
-            store: *store,
-            why: Rejection::Score(i64::from(*regions)),
-        }));
+        losers.extend(
+            fit.iter()
+                .skip(1)
+                .map(|&(after, regions, store)| RejectedStore {
+                    store,
+                    why: if after == fit[0].0 {
+                        Rejection::Score(i64::from(regions))
+                    } else {
+                        Rejection::Isolation
+                    },
+                }),
+        );
         (fit.first().copied(), losers)
     }
 

@@ -74,10 +74,10 @@ pub(super) fn relieve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
                 })?,
             ))
         })?;
-        let losers = loads.rejected_stores(peer.store, to, |store, count| {
+        let losers = loads.rejected_stores(peer.store, to, |store, _| {
             why_unfit(peer, store)
-                .or(is_avoided(store).then_some(Rejection::Avoided))
-                .unwrap_or(Rejection::Score(count.into()))
+                .or((is_avoided(store) && !is_avoided(to)).then_some(Rejection::Avoided))
+                .unwrap_or(Rejection::LessRoom)
         });
         let left = excess.get_mut(&peer.store)?;
         let facts = Fact::list([

@@ -31,7 +31,7 @@ use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds,
 use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
 use super::store_loads::why_ineligible;
 use super::{Action, Decision};
-use crate::view::{Purpose, RegionView, SplitThresholds, StoreState};
+use crate::view::{Purpose, RegionView, SplitThresholds};
 
 /// A region is tiny below this size in bytes.
 const TINY_BYTES: u64 = 1 << 20;
@@ -236,19 +236,9 @@ impl<'a> Merger<'a> {
         let id = known.region.id;
         let settings = self.cluster.settings;
         let since_cut = known.split_at.map(|at| self.cluster.now.saturating_sub(at));
-        let takes_peers = |store: StoreId| {
-            let stats = self
-                .cluster
-                .view
-                .stores
-                .get(&store)
-                .map(|known| &known.stats);
-            stats.is_some_and(|stats| why_ineligible(stats).is_none())
-                && self
-                    .cluster
-                    .view
-                    .store_state(store, settings, self.cluster.now)
-                    == StoreState::Up
+        let why_unfit = |store: StoreId| {
+            let stats = self.cluster.view.stores.get(&store).map(|it| &it.stats);
+            (self.cluster.why_not_up(store)).or_else(|| stats.and_then(why_ineligible))
         };
         if known.stats.size_bytes > settings.merge_size_max()
             || known.stats.keys > u64::from(settings.merge_keys_max)
@@ -264,15 +254,8 @@ impl<'a> Merger<'a> {
             Some(Rejection::Busy)
         } else if !self.cluster.is_settled(known) {
             Some(Rejection::NotSettled)
-        } else if !known
-            .region
-            .peers
-            .iter()
-            .all(|peer| takes_peers(peer.store))
-        {
-            Some(Rejection::NotUp)
         } else {
-            None
+            known.region.peers.iter().find_map(|it| why_unfit(it.store))
         }
     }
 

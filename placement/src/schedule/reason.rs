@@ -231,16 +231,24 @@ pub enum Rejection {
     NoPeer,
     /// The store is not up.
     NotUp,
+    /// The store is being drained.
+    Draining,
     /// Other stores cannot reach the store.
     Unreachable,
-    /// The store reports that it is busy or shutting down.
+    /// The store reports that it is busy, or the region has other work.
     Busy,
+    /// The store is shutting down.
+    Stopping,
     /// An operator of the region recently got stuck on the store.
     Avoided,
     /// The store's disk is full.
     NoSpace,
     /// The region would leave the store too little free space.
     NoRoom,
+    /// Another store has more free space.
+    LessRoom,
+    /// The move would leave the stores' bytes less even.
+    UnevenBytes,
     /// The store has too little memory for another region.
     NoMemory,
     /// The store has reached its limit of concurrent peer additions.
@@ -266,6 +274,8 @@ pub enum Rejection {
     Pinned,
     /// Removing the store's peer would leave too few healthy voters.
     Needed,
+    /// Another peer is unhealthy, misplaced or closer to the rest, or this one leads.
+    MoreUseful,
     /// The boundary to the region is the edge of a keyspace or of a placement rule, or a gap.
     Border,
     /// The region is too large to merge.
@@ -298,11 +308,15 @@ impl fmt::Display for Rejection {
             Rejection::HasPeer => f.write_str("has a peer already"),
             Rejection::NoPeer => f.write_str("has no peer of the region"),
             Rejection::NotUp => f.write_str("not up"),
+            Rejection::Draining => f.write_str("being drained"),
             Rejection::Unreachable => f.write_str("other stores cannot reach it"),
             Rejection::Busy => f.write_str("busy"),
+            Rejection::Stopping => f.write_str("shutting down"),
             Rejection::Avoided => f.write_str("an operator recently got stuck on it"),
             Rejection::NoSpace => f.write_str("no space on its disk"),
             Rejection::NoRoom => f.write_str("too little room on its disk"),
+            Rejection::LessRoom => f.write_str("less room than the chosen store"),
+            Rejection::UnevenBytes => f.write_str("the bytes would be uneven"),
             Rejection::NoMemory => f.write_str("too little memory for another region"),
             Rejection::AdditionLimit => f.write_str("enough peers are being added to it"),
             Rejection::Slow(score) => {
@@ -320,6 +334,7 @@ impl fmt::Display for Rejection {
             Rejection::PlacementRule => f.write_str("against the placement rule"),
             Rejection::Pinned => f.write_str("against a pin"),
             Rejection::Needed => f.write_str("its peer is needed"),
+            Rejection::MoreUseful => f.write_str("its peer is more useful"),
             Rejection::Border => f.write_str("the border stays"),
             Rejection::NotSmall => f.write_str("not small"),
             Rejection::TooLarge => f.write_str("too large together"),

@@ -274,9 +274,9 @@ impl<'a> Checker<'a> {
         reason.chosen = Some((peer.store, rank.6));
         reason
             .rejected
-            .extend(ranked.map(|(rank, peer)| RejectedStore {
+            .extend(ranked.map(|(other, peer)| RejectedStore {
                 store: peer.store,
-                why: Rejection::Score(rank.6),
+                why: why_kept(other, rank),
             }));
         Some((self.removal_action(region, peer)?, reason))
     }
@@ -436,7 +436,7 @@ impl<'a> Checker<'a> {
                     why: match (avoided == is_avoided, close == closest) {
                         (false, _) => Rejection::Avoided,
                         (true, true) if lacks != best_lacks => Rejection::PlacementRule,
-                        (true, true) if crowded != is_crowded => Rejection::NoRoom,
+                        (true, true) if crowded != is_crowded => Rejection::LessRoom,
                         (true, true) => Rejection::Score(score),
                         (true, false) => Rejection::Isolation,
                     },
@@ -468,8 +468,8 @@ impl<'a> Checker<'a> {
             Some(Rejection::HasPeer)
         } else if !self.cluster.is_allowed(region, store) {
             Some(Rejection::PlacementRule)
-        } else if self.cluster.state(store) != StoreState::Up {
-            Some(Rejection::NotUp)
+        } else if let Some(why) = self.cluster.why_not_up(store) {
+            Some(why)
         } else if self.is_out_of_reach(region, store) {
             Some(Rejection::Unreachable)
         } else if let Some(why) = why_ineligible(&known.stats) {
@@ -511,6 +511,16 @@ impl<'a> Checker<'a> {
     fn regions_on(&self, store: StoreId) -> i64 {
         let held = self.load.get(&store);
         held.map_or(0, |held| i64::from(held.regions))
+    }
+}
+
+/// Returns the reason why a surplus voter of rank `kept` stays, and the one of rank `removed` goes.
+fn why_kept(kept: VoterRank, removed: VoterRank) -> Rejection {
+    let usefulness = |it: VoterRank| (it.0, it.1, it.2, it.3, it.4, it.5);
+    if usefulness(kept) == usefulness(removed) {
+        Rejection::Score(kept.6)
+    } else {
+        Rejection::MoreUseful
     }
 }
 

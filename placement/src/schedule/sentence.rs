@@ -24,7 +24,7 @@ impl Operator {
             Rule::Scatter => "an administrator asked to spread the regions",
             Rule::MissingReplica | Rule::UnfinishedReplica => "it had too few replicas",
             Rule::ExtraReplica | Rule::ExtraLearner => "it had a replica too many",
-            Rule::DownReplica => "a replica's store was down",
+            Rule::DownReplica => "a replica or its store was down",
             Rule::DamagedReplica => "a replica was damaged",
             Rule::OfflineReplica => "a replica's store was being drained",
             Rule::RequiredLabels => "its placement rule requires other labels",

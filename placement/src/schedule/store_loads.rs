@@ -18,7 +18,7 @@ use super::patrol::Patrol;
 use super::reason::{RejectedStore, Rejection, Rule};
 use super::step::Step;
 use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
-use crate::view::{Counts, RegionView, StoreState, StoreStats};
+use crate::view::{Counts, RegionView, StoreStats};
 
 /// A store that is silent for longer than this, just over two heartbeats, is excluded from
 /// balancing. Transferring a leader to a store that has just died would stall a healthy region.
@@ -54,7 +54,9 @@ pub(super) fn why_ineligible(stats: &StoreStats) -> Option<Rejection> {
         Some(Rejection::NoSpace)
     } else if stats.stalled_ms.is_some() {
         Some(Rejection::Stalled)
-    } else if stats.is_busy || stats.is_stopping {
+    } else if stats.is_stopping {
+        Some(Rejection::Stopping)
+    } else if stats.is_busy {
         Some(Rejection::Busy)
     } else {
         None
@@ -102,7 +104,9 @@ impl StoreLoads {
 
         for (store, known) in &cluster.view.stores {
             let silent = known.silence(cluster.now) > SILENCE_MAX;
-            let why = if silent || cluster.state(*store) != StoreState::Up {
+            let why = if let Some(why) = cluster.why_not_up(*store) {
+                Some(why)
+            } else if silent {
                 Some(Rejection::NotUp)
             } else if cluster.is_unreachable(*store) {
                 Some(Rejection::Unreachable)

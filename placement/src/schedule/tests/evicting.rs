@@ -29,7 +29,7 @@ fn evicted_leaders_move_to_the_stores_with_the_fewest_leaders() {
     assert_eq!(
         world.plan()[0].reason.to_string(),
         "evict-leaders: from store 1; store 3 chosen (score 0); not store 1 (its leaders are \
-         evicted), not store 4 (its peer is not a caught-up voter), not store 2 (score 1)"
+         evicted), not store 4 (has no peer of the region), not store 2 (score 1)"
     );
     world.admit();
     assert_eq!(evictions(&world), [""; 0], "they are under way");
