@@ -44,7 +44,6 @@ pub use drains::DrainProgress;
 pub use history::{CancelRefusal, OperatorRef, OperatorSelector};
 pub(crate) use recreations::Recreations;
 pub(crate) use refusals::RefusalRecord;
-pub use scatters::ScatterProgress;
 pub use tombstones::{TombstoneReport, TombstoneResponse};
 
 use drains::Drains;
@@ -300,7 +299,7 @@ impl Coordinator {
         self.view.advance_patrol(now);
         self.planned_at = now;
         let planned = plan(&self.view, settings, now);
-        self.end_scattering(&planned, settings, now);
+        self.view.end_scatters(settings, now);
         self.load_splits = Cluster::new(&self.view, settings, now).load_splits();
         planned
     }
@@ -460,7 +459,7 @@ impl Coordinator {
         if let Some(store) = operator.awaited_store().filter(|_| is_stuck) {
             self.view.avoid(operator.region, store, now);
         }
-        self.charge_scatter_budget(&operator);
+        self.view.scatters.on_operator_ended(&operator, now);
         self.view.record_arrivals(&operator);
         let ended = EndedOperator {
             operator,

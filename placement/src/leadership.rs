@@ -300,11 +300,6 @@ impl Leadership {
         Ok(())
     }
 
-    /// See [`Coordinator::scatter`].
-    pub(crate) fn scatter(&self, ids: Option<&[GroupId]>) -> Result<(), ManualRefusal> {
-        self.update_coordinator(|coordinator| coordinator.scatter(ids))
-    }
-
     /// See [`Coordinator::cancel`].
     pub(crate) fn cancel(
         &self,

@@ -81,7 +81,7 @@ pub(crate) use pins::pin_difference;
 pub use reason::{Fact, Neighbour, Reason, RejectedStore, Rejection, Rule};
 pub(crate) use replicas::blocked_repairs;
 pub use running::Operators;
-pub use scatter::SCATTERS_MAX;
+pub use scatter::{SCATTERS_MAX, ScatterProgress, Scatters};
 pub use scores::Scores;
 pub use step::Step;
 

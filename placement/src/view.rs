@@ -80,9 +80,6 @@ pub struct ClusterView {
     pub avoided: BTreeMap<(GroupId, StoreId), Duration>,
     /// All regions in the routes.
     pub regions: RegionTable,
-    /// The regions being scattered, each with its remaining operator budget. Dropped when the
-    /// leadership ends.
-    pub scattering: BTreeMap<GroupId, u32>,
     /// Regions that were recently changed manually. Dropped when the leadership ends.
     pub cooldowns: BTreeMap<GroupId, Cooldown>,
     /// The reads that followers serve. They count as use, but do not load the leader.

@@ -8,14 +8,19 @@ use tinykv_replica::StoreId;
 use super::cluster::Cluster;
 use super::memory::{NoMemory, PendingMemory};
 use super::operator::replicas_copied;
-use super::{Action, ClusterModel, Decision, Operator, Rejection, Step};
+use super::{Action, ClusterModel, Decision, Operator, Rejection, Rule, Step, TINY_BYTES};
 use crate::view::{Purpose, RegionView, replica_memory_bytes};
+
+/// The weight of an addition against a store's limit. That of a tiny region in a scatter is 1, because it
+/// copies next to nothing.
+const ADDITION_WEIGHT: u32 = 4;
 
 /// The peers being added to each store, checked against its limit, its room and its memory.
 pub(super) struct PendingAdditions<'a> {
     cluster: Cluster<'a>,
     purpose: Purpose,
-    counts: BTreeMap<StoreId, u32>,
+    /// The weight of the additions to each store.
+    weights: BTreeMap<StoreId, u32>,
     bytes: BTreeMap<StoreId, u64>,
     memory: PendingMemory<'a>,
 }
@@ -27,10 +32,10 @@ impl<'a> PendingAdditions<'a> {
         planned: &[Decision],
         purpose: Purpose,
     ) -> PendingAdditions<'a> {
-        let (mut counts, mut bytes) = (BTreeMap::new(), BTreeMap::new());
+        let (mut weights, mut bytes) = (BTreeMap::new(), BTreeMap::new());
         for operator in cluster.view.operators.progressing(cluster.now) {
             for store in targets(operator.remaining_steps()) {
-                *counts.entry(store).or_default() += 1;
+                *weights.entry(store).or_default() += weight(operator.reason.rule, operator.bytes);
             }
         }
         for operator in cluster.view.operators.values() {
@@ -48,7 +53,7 @@ impl<'a> PendingAdditions<'a> {
         PendingAdditions {
             cluster,
             purpose,
-            counts,
+            weights,
             bytes,
             memory: PendingMemory::new(cluster, planned),
         }
@@ -56,7 +61,20 @@ impl<'a> PendingAdditions<'a> {
 
     /// Counts one more addition to the store.
     pub(super) fn add(&mut self, store: StoreId, region: &RegionView) {
-        *self.counts.entry(store).or_default() += 1;
+        self.add_weighted(store, region, ADDITION_WEIGHT);
+    }
+
+    /// Counts one more addition of a scatter to the store.
+    pub(super) fn add_scattered(&mut self, store: StoreId, region: &RegionView) {
+        self.add_weighted(
+            store,
+            region,
+            weight(Rule::Scatter, region.stats.size_bytes),
+        );
+    }
+
+    fn add_weighted(&mut self, store: StoreId, region: &RegionView, weight: u32) {
+        *self.weights.entry(store).or_default() += weight;
         *self.bytes.entry(store).or_default() += region.stats.size_bytes;
         self.memory.add_replica(store, &region.region);
     }
@@ -106,7 +124,7 @@ impl<'a> PendingAdditions<'a> {
 
     /// Returns the reason if the store has reached its limit of concurrent additions.
     fn why_at_limit(&self, store: StoreId) -> Option<Rejection> {
-        let additions = self.counts.get(&store).copied().unwrap_or_default();
+        let additions = self.weights.get(&store).copied().unwrap_or_default() / ADDITION_WEIGHT;
         let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
         let is_full = additions >= known.addition_limit.additions_max(settings);
         is_full.then(|| {
@@ -129,6 +147,14 @@ impl ClusterModel {
                     .on_arrival(operator.bytes / replicas_copied(&operator.steps));
             }
         }
+    }
+}
+
+fn weight(rule: Rule, bytes: u64) -> u32 {
+    if rule == Rule::Scatter && bytes < TINY_BYTES {
+        1
+    } else {
+        ADDITION_WEIGHT
     }
 }
 

@@ -12,7 +12,7 @@ use tinykv_replica::{Peer, StoreId};
 
 use super::operator::replicas_copied;
 use super::{Cluster, Decision, EndedOperator, Operator, OperatorIds, OperatorOutcome, Step, plan};
-use super::{ClusterModel, WINDOW_REGIONS};
+use super::{ClusterModel, Scatters, WINDOW_REGIONS};
 use crate::state::Settings;
 use crate::view::MANUAL_COOLDOWN;
 use crate::view::{Flow, StoreState};
@@ -75,7 +75,7 @@ impl Simulation {
     /// Runs the simulation while `is_wanted` holds. Returns whether the scheduler converged.
     pub(crate) fn run(&mut self, is_wanted: impl Fn() -> bool) -> bool {
         // Scattering is not simulated, because the coordinator maintains its budgets.
-        self.view.scattering.clear();
+        self.view.scatters = Scatters::default();
         self.clear_transient_state();
         let mut last_work = self.now;
         // An idle scheduler examines one window a second.

@@ -250,7 +250,7 @@ impl<'a> Merger<'a> {
             Some(Rejection::Pinned)
         } else if self.heat.is_hot(known) {
             Some(Rejection::Hot)
-        } else if self.busy.contains(&id) || self.cluster.view.scattering.contains_key(&id) {
+        } else if self.busy.contains(&id) || self.cluster.view.scatters.contains(id) {
             Some(Rejection::Busy)
         } else if !self.cluster.is_settled(known) {
             Some(Rejection::NotSettled)

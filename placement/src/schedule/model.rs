@@ -9,7 +9,7 @@ use tinykv_raft::GroupId;
 use super::evict::must_evict_leaders;
 use super::memory::SplitPermit;
 use super::patrol::Patrol;
-use super::{Cluster, Operators};
+use super::{Cluster, Operators, Scatters};
 use crate::state::{Settings, StoreLifecycle};
 use crate::view::{ClusterView, RegionView};
 
@@ -19,6 +19,8 @@ pub struct ClusterModel {
     view: ClusterView,
     /// The running operators. By construction, each region has at most one.
     pub operators: Operators,
+    /// The requests to spread regions.
+    pub scatters: Scatters,
     pub(super) patrol: Patrol,
     /// The recent splits that stores have begun by themselves or for a client.
     pub(super) split_permits: BTreeMap<GroupId, SplitPermit>,
@@ -30,6 +32,7 @@ impl ClusterModel {
         ClusterModel {
             view,
             operators: Operators::default(),
+            scatters: Scatters::default(),
             patrol: Patrol::default(),
             split_permits: BTreeMap::new(),
         }

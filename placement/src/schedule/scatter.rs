@@ -6,7 +6,14 @@
 //! the set to those with the fewest, and then leaders. A move happens only while two stores differ
 //! by more than one, and never brings a replica closer to the others. A region gets at most
 //! [`SCATTERS_MAX`] operators, so scattering ends regardless of other activity.
+//!
+//! One region is as even as it can be. Regions that are named one at a time therefore form a *series*,
+//! and each is placed so that the series is even.
 
+mod requests;
+mod status;
+
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_raft::GroupId;
@@ -16,104 +23,148 @@ use super::additions::PendingAdditions;
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{StoreLoad, StoreLoads, Transfers, collect_decisions};
-use super::{Action, Decision};
-use crate::view::{Purpose, RegionView};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
+use super::{Action, Decision, TINY_BYTES};
+use crate::state::StoreLifecycle;
+use crate::view::{Counts, Purpose, RegionView, StoreState};
+use requests::Scatter;
 
-/// Maximum number of operators per region for one scatter request.
-pub const SCATTERS_MAX: u32 = 8;
+pub use requests::{SCATTERS_MAX, ScatterProgress, Scatters};
 
-/// Maximum number of concurrent scatter moves and transfers for each 16 stores.
-const OPERATORS_MAX: usize = 8;
+/// Maximum number of concurrent scatter moves and transfers for each 16 stores. The rest of the limit on
+/// all operators remains for other rules.
+const OPERATORS_MAX: usize = 56;
+
+/// Maximum number of those operators whose regions are not tiny.
+const LARGE_OPERATORS_MAX: usize = 8;
 
 /// The tolerated difference between two stores.
 const TOLERANCE: u32 = 1;
 
 /// Plans at most `room` moves and transfers, skipping the regions in `planned`.
 pub(super) fn scatter(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
-    if cluster.view.scattering.is_empty() {
-        return Vec::new();
+    let mut decisions = Vec::new();
+    for scatter in cluster.view.scatters.running() {
+        let planned = [planned, &decisions[..]].concat();
+        let mut scatterer = None;
+        let next = || {
+            let new = || Scatterer::new(cluster, scatter, &planned);
+            scatterer.get_or_insert_with(new).next()
+        };
+        let max = OPERATORS_MAX.saturating_sub(decisions.len());
+        let more = collect_decisions(cluster, Rule::Scatter, max, room - decisions.len(), next);
+        decisions.extend(more);
     }
-    let mut scatterer = Scatterer::new(cluster, planned);
-    collect_decisions(cluster, Rule::Scatter, OPERATORS_MAX, room, || {
-        scatterer.next_move().or_else(|| scatterer.next_transfer())
-    })
+    decisions
 }
 
 struct Scatterer<'a> {
     cluster: Cluster<'a>,
+    scatter: &'a Scatter,
     locations: Locations<'a>,
-    /// Number of the set's peers per store.
+    /// Number of the set's peers on each store that stays in the cluster and is not down.
     peers: StoreLoads,
-    /// Number of the set's leaders per store.
+    /// Number of the set's leaders on each of those stores that is not evicted.
     leaders: StoreLoads,
+    /// The stores that cannot take part at the moment, each with its reason.
+    unready: BTreeMap<StoreId, Rejection>,
     additions: PendingAdditions<'a>,
-    /// The regions of the set that are eligible for a move, by the stores of their peers.
-    free: BTreeMap<StoreId, Vec<&'a RegionView>>,
-    transfers: Transfers<'a>,
+    /// The regions of the scatter, those with the fewest operators so far first. Neighbours thus end up
+    /// on different stores.
+    regions: Vec<&'a RegionView>,
+    /// The same regions, by the stores of their peers.
+    by_store: BTreeMap<StoreId, Vec<&'a RegionView>>,
     /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
+    /// Number of further operators that regions may get unless they are tiny.
+    large_left: usize,
+    /// Whether a peer is moving. Leaders wait for that, because a move can change the leader.
+    is_moving_peers: bool,
+    /// Number of `regions` that have been examined for a transfer.
+    examined: usize,
 }
 
 impl<'a> Scatterer<'a> {
-    fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Scatterer<'a> {
-        let set = || {
-            let ids = cluster.view.scattering.keys();
-            ids.filter_map(|id| cluster.view.regions.get(id))
-        };
-        let held = cluster.view.store_counts_for(set());
-        let mut peers = StoreLoads::from_counts(cluster, &held, |held| held.regions);
-        let mut leaders = StoreLoads::from_counts(cluster, &held, |held| held.leaders);
-        leaders.exclude_evicted(cluster.view);
-        for (id, operator) in cluster.view.operators.iter() {
-            if cluster.view.scattering.contains_key(id) {
-                peers.apply_peer_steps(cluster.view, *id, operator.remaining_steps());
-                leaders.apply_leader_steps(cluster.view, *id, operator.remaining_steps());
-            }
+    fn new(cluster: Cluster<'a>, scatter: &'a Scatter, planned: &[Decision]) -> Scatterer<'a> {
+        let view = cluster.view;
+        let counted = view.scatters.counted(scatter);
+        let held = view.store_counts_for(counted.iter().filter_map(|id| view.regions.get(id)));
+        let mut peers = suitable_stores(cluster, &held, |held| held.regions);
+        let mut leaders = suitable_stores(cluster, &held, |held| held.leaders);
+        leaders.exclude_evicted(view);
+        for (id, operator) in view.operators.iter().filter(|it| counted.contains(it.0)) {
+            peers.apply_peer_steps(view, *id, operator.remaining_steps());
+            leaders.apply_leader_steps(view, *id, operator.remaining_steps());
         }
-        let settled = || set().filter(|region| cluster.is_settled(region));
-        let mut free = BTreeMap::<_, Vec<_>>::new();
-        for region in settled() {
-            region
-                .voters()
-                .for_each(|it| free.entry(it.store).or_default().push(region));
-        }
-        Scatterer {
+        let unready = StoreLoads::from_counts(cluster, &held, |_| 0).excluded;
+        let running = view.operators.progressing(cluster.now);
+        let running = running.map(|it| (it.region, it.reason.rule));
+        let large = running
+            .chain(planned.iter().map(|it| (it.region, it.reason.rule)))
+            .filter(|(id, rule)| {
+                *rule == Rule::Scatter && !view.regions.get(id).is_some_and(is_tiny)
+            });
+        let mut scatterer = Scatterer {
             cluster,
-            transfers: leaders.transfers(cluster, settled()),
+            scatter,
             locations: Locations::new(cluster),
             peers,
             leaders,
+            unready: unready.iter().map(|it| (it.store, it.why)).collect(),
             additions: PendingAdditions::new(cluster, planned, Purpose::Balance),
-            free,
+            regions: Vec::from_iter(scatter.budgets.keys().filter_map(|id| view.regions.get(id))),
+            by_store: BTreeMap::new(),
             busy: planned.iter().map(|decision| decision.region).collect(),
+            large_left: cluster
+                .scale(LARGE_OPERATORS_MAX)
+                .saturating_sub(large.count()),
+            is_moving_peers: (scatter.operators(view))
+                .any(|it| matches!(it.action, Action::ReplaceReplica { .. })),
+            examined: 0,
+        };
+        scatterer.collect_candidates();
+        scatterer
+    }
+
+    fn collect_candidates(&mut self) {
+        let budgets = &self.scatter.budgets;
+        self.regions
+            .sort_by_cached_key(|it| Reverse(budgets[&it.region.id]));
+        for region in self.regions.iter().copied() {
+            for peer in region.voters() {
+                self.by_store.entry(peer.store).or_default().push(region);
+            }
         }
+    }
+
+    fn next(&mut self) -> Option<Decision> {
+        let decision = self.next_move().or_else(|| self.next_transfer())?;
+        self.busy.insert(decision.region);
+        self.large_left -= usize::from(!is_tiny(&self.cluster.view.regions[&decision.region]));
+        Some(decision)
     }
 
     /// Returns the next peer move that spreads the set more evenly, if any.
     fn next_move(&mut self) -> Option<Decision> {
+        let is_ready = |it: &StoreLoad| !self.unready.contains_key(&it.store);
         let (from, to, (region, peer)) = self
             .peers
             .imbalanced_pairs(TOLERANCE, self.cluster.view.patrol)
             .into_iter()
-            .filter(|(_, to)| !self.additions.is_at_limit(to.store))
+            .filter(|(from, to)| {
+                is_ready(from) && is_ready(to) && !self.additions.is_at_limit(to.store)
+            })
             .find_map(|(from, to)| Some((from, to, self.find_movable(from.store, to.store)?)))?;
-        self.busy.insert(region.region.id);
-        self.additions.add(to.store, region);
-        self.peers.remove(from.store);
-        self.peers.add(to.store);
         let losers = self
             .peers
             .rejected_stores(from.store, to.store, |store, held| {
-                match region.region.peer_on(store) {
-                    Some(_) => Rejection::HasPeer,
-                    None if !self.cluster.rule_allows_move(region, peer, store) => {
-                        Rejection::PlacementRule
-                    }
-                    None if self.is_closer(region, peer, store) => Rejection::Isolation,
-                    None => Rejection::Score(i64::from(held)),
-                }
+                let why = self.why_not_move(region, peer, store);
+                why.unwrap_or(Rejection::Score(i64::from(held)))
             });
+        self.is_moving_peers = true;
+        self.additions.add_scattered(to.store, region);
+        self.peers.remove(from.store);
+        self.peers.add(to.store);
         let action = Action::ReplaceReplica {
             old: peer.id,
             from: from.store,
@@ -125,23 +176,24 @@ impl<'a> Scatterer<'a> {
 
     /// Returns the next leader transfer that spreads the set more evenly, if any.
     fn next_transfer(&mut self) -> Option<Decision> {
-        let (from, to, region) =
-            self.leaders
-                .best_transfer(&self.transfers, TOLERANCE, &self.busy)?;
-        self.busy.insert(region.region.id);
-        self.leaders.remove(from.store);
-        self.leaders.add(to.store);
+        if self.is_moving_peers {
+            return None;
+        }
+        let (region, from, to) = loop {
+            let region = *self.regions.get(self.examined)?;
+            self.examined += 1;
+            if let Some((from, to)) = self.find_transfer(region) {
+                break (region, from, to);
+            }
+        };
         let losers = self
             .leaders
             .rejected_stores(from.store, to.store, |store, led| {
-                match self.cluster.may_lead(region, store) {
-                    true if !self.cluster.rule_allows_leader(region, store) => {
-                        Rejection::PlacementRule
-                    }
-                    true => Rejection::Score(i64::from(led)),
-                    false => Rejection::NotCaughtUp,
-                }
+                let why = self.why_not_lead(region, store);
+                why.unwrap_or(Rejection::Score(i64::from(led)))
             });
+        self.leaders.remove(from.store);
+        self.leaders.add(to.store);
         let action = Action::TransferLeader {
             from: from.store,
             to: to.store,
@@ -154,22 +206,79 @@ impl<'a> Scatterer<'a> {
     }
 
     fn find_movable(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
-        let mut free = self.free.get(&from)?.iter();
-        free.find_map(|region| {
+        let mut regions = self.by_store.get(&from)?.iter();
+        regions.find_map(|region| {
             let peer = region.region.peer_on(from)?;
-            let fits = !self.busy.contains(&region.region.id)
-                && region.region.peer_on(to).is_none()
-                && !self.cluster.is_avoided(region.region.id, to)
-                && self.cluster.rule_allows_move(region, peer, to)
-                && self.additions.fits(to, region)
-                && !self.is_closer(region, peer, to);
+            let fits = region.region.peer_on(to).is_none()
+                && self.is_free(region)
+                && self.why_not_move(region, peer, to).is_none();
             fits.then_some((*region, peer))
         })
     }
 
-    fn is_closer(&self, region: &RegionView, peer: Peer, to: StoreId) -> bool {
-        self.locations.is_closer(region, peer, to)
+    /// Returns the leader's store, and the voter's store with the fewest leaders that should take over.
+    fn find_transfer(&self, region: &RegionView) -> Option<(StoreLoad, StoreLoad)> {
+        let from = self.leaders.get(region.leader?.store)?;
+        let targets = region.voters().filter(|it| {
+            is_uneven(&self.leaders, from.store, it.store)
+                && self.why_not_lead(region, it.store).is_none()
+        });
+        let targets = targets.filter_map(|it| self.leaders.get(it.store));
+        let to = targets.min_by_key(|it| (it.load, it.store))?;
+        (!self.unready.contains_key(&from.store) && self.is_free(region)).then_some((from, to))
     }
+
+    /// Returns whether the region may get an operator now.
+    fn is_free(&self, region: &RegionView) -> bool {
+        !self.busy.contains(&region.region.id)
+            && self.scatter.budgets[&region.region.id] > 0
+            && (self.large_left > 0 || is_tiny(region))
+            && self.cluster.is_settled(region)
+    }
+
+    /// Returns the reason why the peer cannot move to a store. Lasting reasons come first.
+    fn why_not_move(&self, region: &RegionView, peer: Peer, to: StoreId) -> Option<Rejection> {
+        if region.region.peer_on(to).is_some() {
+            Some(Rejection::HasPeer)
+        } else if self.locations.is_closer(region, peer, to) {
+            Some(Rejection::Isolation)
+        } else {
+            let is_avoided = || self.cluster.is_avoided(region.region.id, to);
+            (self.cluster.why_not_move(region, peer, to))
+                .or_else(|| self.unready.get(&to).copied())
+                .or_else(|| self.additions.why_refused(to, region))
+                .or_else(|| is_avoided().then_some(Rejection::Avoided))
+        }
+    }
+
+    fn why_not_lead(&self, region: &RegionView, to: StoreId) -> Option<Rejection> {
+        (self.cluster.why_not_lead(region, to)).or_else(|| self.unready.get(&to).copied())
+    }
+}
+
+/// Returns the counts of the stores that a scatter must use, even if they are briefly silent or busy.
+fn suitable_stores(
+    cluster: Cluster<'_>,
+    held: &BTreeMap<StoreId, Counts>,
+    count: impl Fn(&Counts) -> u32,
+) -> StoreLoads {
+    let mut loads = StoreLoads::from_counts(cluster, held, &count);
+    let unready = loads.excluded.extract_if(.., |it| {
+        cluster.view.stores[&it.store].record.life == StoreLifecycle::Serving
+            && cluster.state(it.store) != StoreState::Down
+    });
+    (loads.counts).extend(unready.map(|it| (it.store, count(&held[&it.store]))));
+    loads
+}
+
+/// Returns whether a move between two stores would make their counts more even.
+fn is_uneven(loads: &StoreLoads, from: StoreId, to: StoreId) -> bool {
+    let counts = loads.get(from).zip(loads.get(to));
+    counts.is_some_and(|(from, to)| from.load.saturating_sub(to.load) > TOLERANCE)
+}
+
+fn is_tiny(region: &RegionView) -> bool {
+    region.stats.size_bytes < TINY_BYTES
 }
 
 fn decision(

@@ -100,6 +100,15 @@ impl World {
         self.view.rules = std::sync::Arc::new(rules.into_iter().collect());
     }
 
+    /// Asks to scatter these regions together.
+    fn scatter(&mut self, ids: impl IntoIterator<Item = u64>) {
+        let ids = Vec::from_iter(ids.into_iter().map(GroupId));
+        self.view
+            .scatters
+            .begin(&ids, NOW)
+            .expect("few scatters run");
+    }
+
     fn silent_for(&mut self, id: u64, seconds: u64) {
         let store = self.view.stores.get_mut(&StoreId(id)).expect("joined");
         store.heard_at = Some(NOW - Duration::from_secs(seconds));

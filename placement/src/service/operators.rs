@@ -283,7 +283,9 @@ impl Service {
 pub(super) fn refusal_kind(reason: &ManualRefusal) -> ErrorType {
     match reason {
         ManualRefusal::UnknownRegion { .. } => ErrorType::RegionNotFound,
-        ManualRefusal::Busy { .. } => ErrorType::DuplicatedEntry,
+        ManualRefusal::Busy { .. } | ManualRefusal::TooManyScatters { .. } => {
+            ErrorType::DuplicatedEntry
+        }
         _ => ErrorType::InvalidValue,
     }
 }

@@ -25,13 +25,13 @@ impl Service {
         }
         let named: Vec<GroupId> = message.region_ids.into_iter().map(GroupId).collect();
         let ids = (!named.is_empty()).then_some(&named[..]);
+        let group = self.group();
+        let (settings, now) = (*group.state().read().settings(), group.now());
         if message.begin
-            && let Err(refused) = leadership.scatter(ids)
+            && let Err(refused) = leadership.update_coordinator(|it| it.scatter(ids, now))
         {
             header = error_header(header, refusal_kind(&refused), refused.to_string());
         }
-        let group = self.group();
-        let (settings, now) = (*group.state().read().settings(), group.now());
         let coordinator = leadership.coordinator();
         let found = coordinator.scatter_progress(ids, &settings, now);
         Ok(placement::ScatterResponse {
@@ -39,6 +39,7 @@ impl Service {
             left: found.left,
             moving: found.moving,
             blocked_by: found.blocked_by,
+            failure: found.failure.unwrap_or_default(),
             known_for_ms: to_millis(now.saturating_sub(coordinator.view().since)),
         })
     }

@@ -1,7 +1,7 @@
 //! Regions that are to be spread, from the request to its end.
 
 use super::*;
-use crate::schedule::SCATTERS_MAX;
+use crate::schedule::{SCATTERS_MAX, ScatterProgress};
 
 /// A fourth store, heard, and two more regions beside region 1003, on the same three stores.
 fn four_stores() -> World {
@@ -44,7 +44,10 @@ impl World {
 fn a_scatter_ends_when_its_regions_are_balanced() {
     let mut world = four_stores();
     let ids = [GroupId(1_003)];
-    world.coordinator.scatter(Some(&ids)).expect("known");
+    world
+        .coordinator
+        .scatter(Some(&ids), world.now)
+        .expect("known");
     assert_eq!(world.left(Some(&ids)).left, 1);
     assert_eq!(world.left(None).left, 1);
     assert_eq!(world.plan(), [], "one region is as even as it can be");
@@ -55,7 +58,10 @@ fn a_scatter_ends_when_its_regions_are_balanced() {
 fn a_scatter_with_an_unknown_region_is_refused() {
     let mut world = four_stores();
     let ids = [GroupId(1_003), GroupId(77)];
-    let refused = world.coordinator.scatter(Some(&ids)).expect_err("no such");
+    let refused = world
+        .coordinator
+        .scatter(Some(&ids), world.now)
+        .expect_err("no such");
     assert_eq!(
         refused.to_string(),
         "region 77 is not known; see `region list`"
@@ -66,7 +72,7 @@ fn a_scatter_with_an_unknown_region_is_refused() {
 #[test]
 fn a_scatter_waits_for_an_unhealthy_region() {
     let mut world = four_stores();
-    world.coordinator.scatter(None).expect("all");
+    world.coordinator.scatter(None, world.now).expect("all");
     world.coordinator.on_stream_ended(StoreId(1_000));
     let settings = *world.state.settings();
     assert_eq!(world.coordinator.plan_if_due(&settings, world.now), []);
@@ -81,7 +87,7 @@ fn a_scatter_waits_for_an_unhealthy_region() {
 #[test]
 fn a_scatter_ends_when_the_operator_budget_is_spent() {
     let mut world = four_stores();
-    world.coordinator.scatter(None).expect("all");
+    world.coordinator.scatter(None, world.now).expect("all");
     for share in 0..SCATTERS_MAX {
         assert_eq!(world.left(None).left, 1, "after {share}");
         let region = world.region();

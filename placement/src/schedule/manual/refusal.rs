@@ -37,6 +37,12 @@ pub enum ManualRefusal {
         /// The rule that started the running operator.
         rule: Rule,
     },
+    /// The limit on concurrent scatters is reached.
+    #[error("{count} scatters are running already: wait until one has ended")]
+    TooManyScatters {
+        /// The limit.
+        count: usize,
+    },
     /// The region has no known leader to execute the request.
     #[error("region {region} has no known leader now: ask again once it has one")]
     NoLeader {

@@ -69,8 +69,8 @@ fn only_an_eviction_takes_leaders_from_the_preferred_zone() {
     let mut world = ruled("abc", "zone=a", "");
     for id in 1..=6 {
         world.region(id, &[1, 2, 3]);
-        world.view.scattering.insert(GroupId(id), SCATTERS_MAX);
     }
+    world.scatter(1..=6);
     assert_eq!(world.plan(), []);
     world.view.evicted.insert(StoreId(1));
     assert_eq!(world.planned()[0], "1: leader 1 to 2 (evict-leaders)");
