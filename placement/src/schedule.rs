@@ -93,6 +93,9 @@ const OPERATORS_MAX: usize = 64;
 /// Maximum number of decisions in one plan.
 const DECISIONS_MAX: usize = 64;
 
+/// A region is tiny below this size in bytes. Its operators mostly wait for messages.
+const TINY_BYTES: u64 = 1 << 20;
+
 /// An action on a region, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {

@@ -30,11 +30,8 @@ use super::locations::Locations;
 use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds, required_moves};
 use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
 use super::store_loads::why_ineligible;
-use super::{Action, Decision};
+use super::{Action, Decision, TINY_BYTES};
 use crate::view::{Purpose, RegionView, SplitThresholds};
-
-/// A region is tiny below this size in bytes.
-const TINY_BYTES: u64 = 1 << 20;
 
 /// The weight of a merge against the limits. That of a tiny region is 1.
 const MERGE_WEIGHT: usize = 8;

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use tinykv_replica::StoreId;
 
-use super::Step;
 use super::cluster::Cluster;
 use super::merging::lowest_split_thresholds;
 use super::store_loads::StoreLoads;
+use super::{Step, TINY_BYTES};
 use crate::view::{Purpose, RegionView};
 
 /// The band extends by `1 / BAND_DIVISOR` of the mean in both directions, and at least by one full region.
@@ -90,6 +90,11 @@ impl StoreBytes {
             excluded: counts.excluded.clone(),
         };
         (loads, to_mib(2 * self.half_width))
+    }
+
+    /// Returns whether the region has next to no data, both in itself and beside the others.
+    pub(super) fn is_empty(&self, region: &RegionView) -> bool {
+        region.stats.size_bytes < TINY_BYTES && region.stats.size_bytes <= self.small_bytes_max
     }
 
     /// Returns whether a move for bytes is worth its cost.

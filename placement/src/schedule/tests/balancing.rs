@@ -153,3 +153,44 @@ fn balancing_accounts_for_running_operators() {
     assert_eq!(in_progress(&world), 2, "5 and 0 become 3 and 2");
     assert_eq!(moves(&world), [""; 0]);
 }
+
+/// Returns six stores with equal shares of regions 1 to 12, which have data. Regions 101 to 130 have just
+/// split off on three of them, and are empty.
+fn with_new_range() -> World {
+    let mut world = World::new(6, 3);
+    for id in 1..=12 {
+        world.region(id, &[0, 1, 2].map(|it| (id + it) % 6 + 1));
+        world.known(id).stats.size_bytes = 10 << 20;
+    }
+    regions(&mut world, 101, 30, &[1, 2, 3]);
+    for id in 101..=130 {
+        world.known(id).split_at = Some(NOW);
+    }
+    world
+}
+
+#[test]
+fn splitting_an_empty_range_moves_only_its_regions() {
+    let mut world = with_new_range();
+    regions(&mut world, 50, 1, &[1, 2, 3]);
+    let old = |world: &World| Vec::from_iter(world.view.regions.values().take(13).cloned());
+    let before = old(&world);
+    assert!(settle(&mut world) > 40);
+    assert_eq!(old(&world), before, "an older empty region stays too");
+}
+
+#[test]
+fn regions_with_data_wait_for_empty_ones_that_can_soon_move() {
+    let mut scattered = with_new_range();
+    scattered.scatter(101..=130);
+    assert_eq!(moves(&scattered), [""; 0]);
+    let mut world = with_new_range();
+    for id in 101..=130 {
+        world.known(id).leader = None;
+    }
+    assert_eq!(moves(&world), [""; 0]);
+    for id in 101..=130 {
+        world.known(id).split_at = Some(NOW - Duration::from_mins(1));
+    }
+    assert_eq!(moves(&world).len(), 4, "these may never settle");
+}
