@@ -50,6 +50,8 @@ pub use usage::{FollowerReads, Usage};
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.
 pub const MANUAL_COOLDOWN: Duration = Duration::from_secs(60);
+/// Time after a change of labels for which the remaining stores may still get theirs.
+pub const LABELLING_PAUSE: Duration = Duration::from_mins(10);
 /// Time for which a region's operators prefer other stores after an operator got stuck on one.
 const AVOID_DURATION: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of avoided pairs of region and store. Further pairs are not recorded.
@@ -71,6 +73,9 @@ pub struct ClusterView {
     pub refuses_merges: bool,
     /// Every store that joined.
     pub stores: BTreeMap<StoreId, StoreView>,
+    /// The time of the latest change of a store's labels, unless all stores have labels on the same
+    /// levels. Dropped when the leadership ends.
+    pub partly_labelled_at: Option<Duration>,
     /// Stores that must not have leaders.
     pub evicted: BTreeSet<StoreId>,
     /// The connectivity failures between stores.
@@ -125,6 +130,9 @@ impl ClusterView {
         for record in state.stores().values() {
             self.sync_store(state.with_default_host(record), now);
         }
+        if !state.is_partly_labelled() {
+            self.partly_labelled_at = None;
+        }
     }
 
     fn sync_store(&mut self, record: StoreRecord, now: Duration) {
@@ -135,6 +143,9 @@ impl ClusterView {
                     || record.life == StoreLifecycle::Tombstone
                 {
                     self.reachability.forget(record.id, now);
+                }
+                if known.record.labels != record.labels {
+                    self.partly_labelled_at = Some(now);
                 }
                 known.record = record;
             }
@@ -275,6 +286,12 @@ impl ClusterView {
     pub fn is_avoided(&self, region: GroupId, store: StoreId, now: Duration) -> bool {
         let until = self.avoided.get(&(region, store));
         until.is_some_and(|until| *until > now)
+    }
+
+    /// Returns whether stores are being labelled one by one.
+    pub fn is_being_labelled(&self, now: Duration) -> bool {
+        self.partly_labelled_at
+            .is_some_and(|at| now < at + LABELLING_PAUSE)
     }
 
     /// Returns the stores that reported a full disk.

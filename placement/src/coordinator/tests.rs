@@ -9,6 +9,7 @@ use tinykv_replica::{Peer, RegionEpoch};
 
 mod draining;
 mod histories;
+mod labelling;
 mod removing;
 mod scattering;
 

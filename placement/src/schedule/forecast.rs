@@ -76,6 +76,8 @@ impl Simulation {
     pub(crate) fn run(&mut self, is_wanted: impl Fn() -> bool) -> bool {
         // Scattering is not simulated, because the coordinator maintains its budgets.
         self.view.scatters = Scatters::default();
+        // The forecast includes the moves that follow if no further store gets its labels.
+        self.view.partly_labelled_at = None;
         self.clear_transient_state();
         let mut last_work = self.now;
         // An idle scheduler examines one window a second.

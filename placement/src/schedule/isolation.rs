@@ -4,6 +4,9 @@
 //! A replica moves to the store farthest from the other replicas, and only if that is strictly
 //! farther than its current store, so that it never oscillates. The region must have exactly its
 //! configured replicas, all healthy.
+//!
+//! Nothing moves while stores are being labelled one by one. The first labelled stores would seem to be
+//! the only distant ones, and would get a replica of every region.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +27,7 @@ const MOVES_MAX: usize = 4;
 /// Plans at most `room` moves, skipping the regions in `planned`.
 pub(super) fn improve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let locations = Locations::new(cluster);
-    if locations.are_unlabelled() {
+    if locations.are_unlabelled() || cluster.view.is_being_labelled(cluster.now) {
         return Vec::new();
     }
     let decided: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();

@@ -73,6 +73,10 @@ impl Cluster<'_> {
                 "the rules leave it alone for a minute after a manual command",
             ),
             (
+                self.view.is_being_labelled(self.now),
+                "replicas move apart only once all stores have their labels, or ten minutes after the last label",
+            ),
+            (
                 HotThreshold::new(self).is_hot(region),
                 "it is hot, so it moves by load and not by count",
             ),

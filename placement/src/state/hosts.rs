@@ -24,6 +24,14 @@ impl State {
         store
     }
 
+    /// Returns whether some serving stores were given a label on a level, and others were not.
+    pub(crate) fn is_partly_labelled(&self) -> bool {
+        self.settings.location_labels.iter().any(|level| {
+            let has_label = |store: &StoreRecord| store.labels.contains_key(level.name());
+            self.serving_stores().any(has_label) && !self.serving_stores().all(has_label)
+        })
+    }
+
     /// Returns the serving stores, with the labels by which all members judge a command.
     pub(super) fn labelled_stores(&self) -> Vec<StoreRecord> {
         let stores = self.serving_stores();

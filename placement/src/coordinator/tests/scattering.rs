@@ -4,7 +4,7 @@ use super::*;
 use crate::schedule::{SCATTERS_MAX, ScatterProgress};
 
 /// A fourth store, heard, and two more regions beside region 1003, on the same three stores.
-fn four_stores() -> World {
+pub(super) fn four_stores() -> World {
     let mut world = World::new();
     let joined = Command::PutStore(StoreRecord::serving(1_003));
     assert_eq!(world.state.apply(joined, &mut Vec::new()), Reply::Done);
@@ -27,7 +27,7 @@ impl World {
         self.hear(&region, led, 5).expect("heard");
     }
 
-    fn plan(&mut self) -> Vec<Decision> {
+    pub(super) fn plan(&mut self) -> Vec<Decision> {
         self.now += Duration::from_secs(1);
         self.hear_all();
         let settings = *self.state.settings();
