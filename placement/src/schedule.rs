@@ -79,7 +79,7 @@ pub use order::{CancelCause, Change, OperatorOutcome, Order, Progress};
 pub(crate) use patrol::WINDOW_REGIONS;
 pub(crate) use pins::pin_difference;
 pub use reason::{Fact, Neighbour, Reason, RejectedStore, Rejection, Rule};
-pub(crate) use replicas::blocked_repairs;
+pub(crate) use replicas::{blocked_repairs, repairs_blocked_by_rules};
 pub use running::Operators;
 pub use scatter::{SCATTERS_MAX, ScatterProgress, Scatters};
 pub use scores::Scores;

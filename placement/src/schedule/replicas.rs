@@ -22,6 +22,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
@@ -115,6 +116,25 @@ pub(crate) fn blocked_repairs<'a>(
                 .any(|it| matches!(it.why, Rejection::AdditionLimit | Rejection::Slow(_)));
             (target.is_none() && !only_waits).then_some((region.region.id, reason))
         })
+}
+
+/// Returns the number of regions under each rule, by prefix, whose repair a running store could take if
+/// the rule did not exclude it.
+pub(crate) fn repairs_blocked_by_rules(cluster: Cluster<'_>) -> BTreeMap<&Bytes, u64> {
+    let mut counts = BTreeMap::new();
+    let rules = cluster.view.rules.resolved();
+    if rules.iter().all(|it| it.required.is_empty()) {
+        return counts;
+    }
+    let checker = Checker::new(cluster);
+    for region in cluster.view.regions.values() {
+        if let Some(rule) = cluster.rule_of(region)
+            && checker.is_blocked_by_rule(region)
+        {
+            *counts.entry(&rule.prefix).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// Returns whether a store other than `learner` could take a new peer of the region.
@@ -345,6 +365,35 @@ impl<'a> Checker<'a> {
         let leaving = region.region.peer_on(learner);
         let mut stores = self.cluster.view.stores.keys();
         stores.any(|store| self.why_ineligible(region, leaving, *store).is_none())
+    }
+
+    /// Returns whether the region lacks a voter or must replace a failed one, and its rule excludes every
+    /// running store that could take the new peer.
+    fn is_blocked_by_rule(&self, region: &RegionView) -> bool {
+        let cluster = self.cluster;
+        let failed = region.voters().find(|peer| {
+            let rule = self.replacement_rule(region, *peer);
+            rule.is_some_and(|it| it != Rule::RequiredLabels)
+        });
+        let staying = region.voters().count() - usize::from(failed.is_some());
+        if staying >= cluster.view.voters_wanted(region) as usize || !self.needs_repair(region) {
+            return false;
+        }
+        // A damaged peer can be rebuilt on its own store.
+        let is_spare = |store: &StoreId| {
+            let peer = region.region.peer_on(*store);
+            peer.is_none_or(|it| cluster.is_damaged(region, it))
+                && cluster.state(*store) == StoreState::Up
+                && !self.is_too_close(region, failed, *store)
+        };
+        let mut spare = cluster
+            .view
+            .stores
+            .keys()
+            .copied()
+            .filter(is_spare)
+            .peekable();
+        spare.peek().is_some() && spare.all(|it| !cluster.is_allowed(region, it))
     }
 
     /// Returns the first voter that must be replaced.

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::Service;
 use crate::convert::rules::{rule_command, rule_to_proto, usage_to_proto};
-use crate::schedule::{Cluster, ClusterModel};
+use crate::schedule::{Cluster, ClusterModel, repairs_blocked_by_rules};
 use crate::state::{PlacementRule, State};
 use crate::view::Purpose;
 
@@ -88,6 +88,16 @@ pub(super) fn statuses(
             && shortfall.without_room > 0
         {
             status.obstacle = shortfall.to_string();
+        }
+    }
+    for (prefix, count) in repairs_blocked_by_rules(cluster) {
+        if let Some(status) = statuses.get_mut(prefix)
+            && status.obstacle.is_empty()
+        {
+            let plural = if count == 1 { "" } else { "s" };
+            status.obstacle = format!(
+                "it blocks the repair of {count} region{plural}: no other running store has its labels"
+            );
         }
     }
     statuses.into_values().collect()

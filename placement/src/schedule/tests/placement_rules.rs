@@ -175,3 +175,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_repairs_that_a_rule_blocks_are_counted() {
+    let mut world = ruled("abcd", "", "zone=a,zone=b,zone=c");
+    world.region(1, &[1, 2, 3]);
+    world.region(2, &[1, 2, 3]);
+    let blocked = |world: &World| -> u64 {
+        let cluster = Cluster::new(&world.view, &world.settings, NOW);
+        repairs_blocked_by_rules(cluster).into_values().sum()
+    };
+    world.silent_for(3, 60);
+    assert_eq!(blocked(&world), 0, "no repair is due yet");
+    world.silent_for(3, 700);
+    assert_eq!(blocked(&world), 2);
+    world.silent_for(4, 700);
+    assert_eq!(blocked(&world), 0, "no store is left in any case");
+    world.beat(4);
+    world.set_zones("abcc");
+    assert_eq!(blocked(&world), 0);
+}
