@@ -14,6 +14,7 @@ mod manual;
 mod memory;
 mod merging;
 mod operator_steps;
+mod pins;
 mod placement_rules;
 mod planning;
 mod reachability;

@@ -6,6 +6,7 @@ mod decoding;
 mod feeds;
 mod labels;
 mod lineage;
+mod pins;
 mod placement_rules;
 mod replacement;
 mod replay;

@@ -231,6 +231,7 @@ fn rpc_changes() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         LabelStore placement::LabelStoreRequest { store_id: 99u64, labels: [label] } => "label store 99 with zone=a"
         ChangeMembers placement::ChangeMembersRequest { change: member } => "remove member 99"
         KeepPrefix placement::KeepPrefixRequest { keeping: placement::Keeping::End, prefix: "k" } => "stop keeping"
+        Pins placement::PinsRequest { release: [bytes::Bytes::from("k")] } => "release the pins at `k`"
         ChangeRule placement::ChangeRuleRequest { change: rule } => "remove the rule for `shop/`"
         RemoveTombstones placement::RemoveTombstonesRequest {} => "remove all tombstones"
         Backups placement::BackupsRequest { change: schedule } => "stop the schedule of backups"

@@ -69,7 +69,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         Administrator,
         "tinykv.placement.Placement",
         "AddOperator CancelOperator Configure Drain EvictLeaders Scatter GiveUp LabelStore \
-     ChangeMembers KeepPrefix ChangeRule RemoveTombstones Backups ArchiveRecord Simulate ExportConfiguration RestoreConfiguration",
+     ChangeMembers KeepPrefix Pins ChangeRule RemoveTombstones Backups ArchiveRecord Simulate ExportConfiguration RestoreConfiguration",
     ),
     (
         Process,

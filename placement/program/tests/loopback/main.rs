@@ -12,6 +12,7 @@ mod lookups;
 mod members;
 mod merges;
 mod pd_api;
+mod pins;
 mod processes;
 mod restart;
 mod scatters;

@@ -10,7 +10,7 @@ const RESERVE: u64 = 128 * MIB;
 
 impl World {
     /// Gives each store this many MiB above its data and its reserve.
-    fn set_free_mib(&mut self, free: &[u64]) {
+    pub(super) fn set_free_mib(&mut self, free: &[u64]) {
         for (id, free) in (1..).zip(free) {
             let used_bytes = self.view.regions.store_bytes(StoreId(id));
             self.stats(id, |it| {

@@ -64,6 +64,16 @@ fn samples() -> Vec<Command> {
         },
         Command::SetRule(PlacementRule::parse("p", 5, "zone=a", "zone=a,zone=b")),
         Command::RemoveRule { prefix: "p".into() },
+        Command::ChangePins(PinChanges::from([
+            ("a".into(), None),
+            (
+                "b".into(),
+                Some(Pin {
+                    stores: vec![StoreId(4)],
+                    leader: Some(StoreId(5)),
+                }),
+            ),
+        ])),
         Command::KeepPrefix {
             prefix: "user:".into(),
         },
