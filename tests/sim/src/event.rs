@@ -102,6 +102,8 @@ pub(super) enum SimEvent {
     Script,
     /// The rot drill takes its next step.
     RotDrill,
+    /// The pin drill takes its next step.
+    PinDrill,
     /// The drill of the log's tail takes its next step.
     TailDrill,
     /// The space drill checks whether its program has ended.

@@ -214,6 +214,7 @@ const MUST_HIT_RARELY: &[&str] = &[
     "rebuilt_with_a_survivor",
     "rebuilt_without_a_store",
     "rot_drill_passed",
+    "pin_drill_passed",
     "flipped_bit_corrected",
     "last_frame_garbled",
     "log_file_cut",

@@ -124,6 +124,7 @@
 //! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
 //! | D9 | `world::accidents`: only a wrong directory is refused; D3, R6 and R8 show one that is not; `world::search`: no second cluster is founded or joined; `world::members`: a process exits if and only if it was removed |
 //! | D8, L12 | `world::space_drill`: full disks take deletes, and then writes again within a time limit |
+//! | pins | `world::pin_drill`: pins hold through restarts and failovers, and block no repair or drain |
 //! | D10 | `world::rot_drill`: a rotten table is gone and its regions are whole within a time limit |
 //! | D11 | `world::salvage`: every key is served again; `invariants/losses`: exactly the warned writes are lost |
 //! | K1 | the checker: a rejected write is never visible |

@@ -12,6 +12,7 @@ mod focus;
 mod hosts;
 mod members;
 mod network_drill;
+mod pin_drill;
 mod placement;
 mod plots;
 mod rebuild;
@@ -58,6 +59,7 @@ use self::convergence::{LIVENESS_LIMIT, LivenessPhase};
 use self::drill::Drill;
 use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
+use self::pin_drill::PinDrill;
 use self::rebuild::RebuildPhase;
 use self::rot_drill::RotDrill;
 use self::script::Script;
@@ -104,6 +106,8 @@ pub(super) struct World {
     rebuild: Option<RebuildPhase>,
     /// The rot drill, which replaces the fault plan in some seeds.
     rot_drill: Option<RotDrill>,
+    /// The pin drill, if the seed is one.
+    pin_drill: Option<PinDrill>,
     /// The drill of the log's tail, which replaces the fault plan in some seeds.
     tail_drill: Option<TailDrill>,
     /// The accidents and remedies that remain. Most seeds have none.
@@ -299,6 +303,7 @@ impl World {
             SimEvent::Script => self.poll_script()?,
             SimEvent::SpaceDrill => self.step_space_drill()?,
             SimEvent::RotDrill => self.step_rot_drill()?,
+            SimEvent::PinDrill => self.step_pin_drill()?,
             SimEvent::TailDrill => self.step_tail_drill()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }

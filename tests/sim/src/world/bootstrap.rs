@@ -219,6 +219,10 @@ impl World {
                 .context
                 .schedule
                 .after(Duration::ZERO, SimEvent::RotDrill),
+            None if self.pin_drill.is_some() => self
+                .context
+                .schedule
+                .after(Duration::ZERO, SimEvent::PinDrill),
             None if self.tail_drill.is_some() => self
                 .context
                 .schedule

@@ -25,6 +25,7 @@ use super::bootstrap::{BootstrapState, Ids};
 use super::drill::Drill;
 use super::focus::{self, Focus};
 use super::network_drill::NetworkDrill;
+use super::pin_drill::PinDrill;
 use super::plots::Plot;
 use super::rebuild::{self, RebuildPhase};
 use super::rot_drill::RotDrill;
@@ -43,8 +44,9 @@ impl World {
         let network_drill = NetworkDrill::of(seed, setup);
         let (rot_drill, tail_drill) = (RotDrill::of(seed, setup), TailDrill::of(seed, setup));
         let pin_drill = PinDrill::of(seed, setup);
-        let is_drill = drill.is_some() || rot_drill.is_some() || tail_drill.is_some();
-        let is_drill = is_drill || network_drill.is_some() || pin_drill.is_some();
+        let has_disk_drill = rot_drill.is_some() || tail_drill.is_some();
+        let is_drill = drill.is_some() || has_disk_drill || network_drill.is_some();
+        let is_drill = is_drill || pin_drill.is_some();
         let has_sites = focus::has_sites(seed, setup.profile);
         let is_drill = is_drill || has_sites || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
@@ -61,6 +63,7 @@ impl World {
         }
         size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
         size = tail_drill.as_ref().map_or(size, |drill| drill.resize(size));
+        size = pin_drill.as_ref().map_or(size, |_| PinDrill::resize(size));
         size = space_drill::resize(seed, setup.profile, size);
         let focus = Focus::of(seed, setup.profile);
         if let Some(focus) = focus {
@@ -115,6 +118,7 @@ impl World {
             has_wipes: focus == Some(Focus::Wipes),
             rebuild,
             rot_drill: None,
+            pin_drill,
             tail_drill,
             script: Script::new(steps.unwrap_or_default()),
             accidents: Accidents::default(),
