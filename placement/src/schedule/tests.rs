@@ -18,6 +18,7 @@ mod pins;
 mod placement_rules;
 mod planning;
 mod reachability;
+mod reasons;
 mod safety;
 mod scattering;
 mod space;
