@@ -2,12 +2,6 @@
 
 use super::*;
 
-fn request(world: &mut World, ids: impl IntoIterator<Item = u64>) {
-    for id in ids {
-        world.view.scattering.insert(GroupId(id), SCATTERS_MAX);
-    }
-}
-
 fn scatters(world: &World) -> Vec<String> {
     let mut lines = world.planned();
     lines.retain(|line| line.contains("(scatter)"));
@@ -68,7 +62,7 @@ fn a_scatter_balances_only_the_requested_regions() {
     for id in 13..=24 {
         world.region(id, &[4, 5, 6]);
     }
-    request(&mut world, 1..=12);
+    world.scatter(1..=12);
     settle(&mut world);
     assert_eq!(
         spread(&world, 1..=12),
@@ -87,7 +81,7 @@ fn a_scatter_plans_one_operator_per_region_with_a_reason() {
     for id in 1..=2 {
         world.region(id, &[1, 2]);
     }
-    request(&mut world, [1, 2]);
+    world.scatter([1, 2]);
     let planned = scatters(&world);
     assert_eq!(
         planned,
@@ -108,8 +102,9 @@ fn a_scatter_obeys_concurrency_limits_and_skips_unhealthy_regions() {
     let mut world = World::new(6, 3);
     for id in 1..=20 {
         world.region(id, &[1, 2, 3]);
+        world.known(id).stats.size_bytes = TINY_BYTES;
     }
-    request(&mut world, 1..=20);
+    world.scatter(1..=20);
     assert_eq!(scatters(&world).len(), 8);
     world.settings.additions_per_store_max = 1;
     let mut moves = scatters(&world);
@@ -131,8 +126,122 @@ fn a_scatter_never_reduces_isolation() {
     for id in 1..=6 {
         world.region(id, &[1, 2]);
     }
-    request(&mut world, 1..=6);
+    world.scatter(1..=6);
     settle(&mut world);
     let held: Vec<u32> = spread(&world, 1..=6).iter().map(|held| held.0).collect();
     assert_eq!(held, [6, 3, 3], "zone a keeps a replica of each");
+}
+
+/// Returns six stores, three of which hold all of these regions, with a scatter of them.
+fn piled(count: u64) -> World {
+    let mut world = World::new(6, 3);
+    world.next_peer = 1_000_000;
+    (1..=count).for_each(|id| world.region(id, &[1, 2, 3]));
+    world.scatter(1..=count);
+    world
+}
+
+fn progress(world: &mut World, now: Duration) -> ScatterProgress {
+    world.view.end_scatters(&world.settings, now);
+    Cluster::new(&world.view, &world.settings, now).scatter_progress(None)
+}
+
+#[test]
+fn regions_that_are_named_one_at_a_time_are_spread_together() {
+    let mut world = World::new(6, 3);
+    (1..=24).for_each(|id| world.region(id, &[1, 2, 3]));
+    for id in 1..=24 {
+        world.scatter([id]);
+        settle(&mut world);
+        assert_eq!(progress(&mut world, NOW), ScatterProgress::default());
+    }
+    assert_eq!(spread(&world, 1..=24), [(12, 4); 6]);
+}
+
+#[test]
+fn each_request_is_spread_by_itself() {
+    let mut world = piled(12);
+    (13..=24).for_each(|id| world.region(id, &[4, 5, 6]));
+    world.scatter(13..=24);
+    settle(&mut world);
+    for ids in [1..=12, 13..=24] {
+        let peers = Vec::from_iter(spread(&world, ids).iter().map(|it| it.0));
+        assert_eq!(peers, [6; 6]);
+    }
+    assert_eq!(progress(&mut world, NOW), ScatterProgress::default());
+}
+
+#[test]
+fn tiny_regions_move_many_at_a_time_and_leave_room_for_repairs() {
+    let mut world = piled(200);
+    assert_eq!(scatters(&world).len(), 56);
+    world.admit();
+    world.region(201, &[1, 2]);
+    assert_eq!(world.repairs(), ["201: add on 6 (missing-replica)"]);
+}
+
+#[test]
+fn a_scatter_waits_for_a_store_and_then_fails_with_the_reason() {
+    let mut world = piled(12);
+    world.stats(6, |it| it.is_stopping = true);
+    settle(&mut world);
+    let waiting = progress(&mut world, NOW);
+    assert_eq!((waiting.left, &waiting.failure), (12, &None));
+    let reason = &waiting.blocked_by[0];
+    assert!(
+        reason.ends_with("to store 6: store 6 (shutting down)"),
+        "{reason}"
+    );
+
+    let later = NOW + Duration::from_mins(5);
+    let mut overdue = world.clone();
+    for store in overdue.view.stores.values_mut() {
+        store.heard_at = Some(later);
+    }
+    let failed = progress(&mut overdue, later);
+    assert_eq!((failed.left, failed.failure.as_ref()), (0, Some(reason)));
+
+    world.join(6, StoreLifecycle::Leaving);
+    let done = progress(&mut world, NOW);
+    assert_eq!(
+        done,
+        ScatterProgress::default(),
+        "a draining store does not suit"
+    );
+}
+
+#[test]
+fn a_scatter_fails_at_once_for_pins_or_for_lack_of_room() {
+    let mut pinned = piled(12);
+    (1..=12).for_each(|id| pinned.pin(id, &[2], 0));
+    let mut full = piled(12);
+    full.stats(6, |it| it.is_out_of_space = true);
+    for (mut world, reason) in [(pinned, "it is pinned"), (full, "no space on its disk")] {
+        assert_eq!(progress(&mut world, NOW).left, 12, "other moves come first");
+        settle(&mut world);
+        let failure = progress(&mut world, NOW).failure.expect("it has failed");
+        assert!(failure.contains(reason), "{failure}");
+        assert!(!world.view.scatters.contains(GroupId(1)));
+        world.scatter(1..=12);
+        let again = Cluster::new(&world.view, &world.settings, NOW).scatter_progress(None);
+        assert_eq!((again.left, again.failure), (12, None));
+    }
+}
+
+#[test]
+fn the_number_of_scatters_is_limited() {
+    let mut scatters = Scatters::default();
+    let mut begin =
+        |ids: &[u64]| scatters.begin(&Vec::from_iter(ids.iter().copied().map(GroupId)), NOW);
+    for id in 1..=100 {
+        assert_eq!(begin(&[1_000 + id]), Ok(()), "single regions share one");
+    }
+    for id in 1..64 {
+        assert_eq!(begin(&[id, 100 + id]), Ok(()));
+    }
+    assert_eq!(
+        begin(&[64, 164]),
+        Err(ManualRefusal::TooManyScatters { count: 64 })
+    );
+    assert_eq!(begin(&[1, 101]), Ok(()), "it replaces the same request");
 }
