@@ -31,7 +31,7 @@ pub use refusal::ManualRefusal;
 
 /// Maximum number of keys in one split. It matches the number that a region's leader executes at
 /// once.
-pub const SPLIT_KEYS_MAX: usize = 64;
+pub const SPLIT_KEYS_MAX: usize = tinykv_keys::SPLIT_KEYS_MAX;
 
 /// Maximum length of a split key in bytes. It exceeds the routing key of the longest permitted key.
 pub(crate) const SPLIT_KEY_BYTES_MAX: usize = 128 << 10;

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use tinykv_keys::memcomparable::encode_prefix;
 use tinykv_keys::{Bounds, Database, KeyspaceMode, prefixed_key};
 use tinykv_replica::{Decoder, Encoder, FormatError, Region};
 
@@ -60,8 +61,8 @@ impl PlacementRule {
             let keys = modes
                 .into_iter()
                 .filter_map(|mode| prefixed_key(mode, 0, &self.prefix));
-            starts.push(encoded_prefix(&self.prefix));
-            starts.extend(keys.map(|key| encoded_prefix(&key)));
+            starts.push(encode_prefix(&self.prefix));
+            starts.extend(keys.map(|key| encode_prefix(&key)));
             starts.dedup();
         }
         let range = |start: Vec<u8>| {
@@ -193,11 +194,6 @@ impl FromIterator<PlacementRule> for PlacementRules {
             segments: segments.collect(),
         }
     }
-}
-
-/// Returns the bytes with which the memcomparable encodings of all keys with this prefix begin.
-fn encoded_prefix(prefix: &[u8]) -> Vec<u8> {
-    Vec::from_iter(prefix.chunks(8)).join(&0xFF)
 }
 
 #[cfg(test)]
