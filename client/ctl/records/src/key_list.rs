@@ -43,11 +43,10 @@ pub fn read_keys(
             Err(r"not UTF-8: convert the file, or write such bytes as \xNN".to_owned())
         } else if line.contains('\t') {
             Err(r"a line has one key and no value: write a tab in a key as \t".to_owned())
-        } else if line == "[" || line.starts_with("{\"") || is_quoted(line) {
-            Err(
-                r"a list has plain keys, not JSON or CSV: if this is a key, begin it with \xNN"
-                    .to_owned(),
-            )
+        } else if let Some(other) = other_format(line, index == 0) {
+            Err(format!(
+                r"a list has one plain key on each line, and this looks like {other}: if it is a key, begin it with \xNN"
+            ))
         } else {
             format.parse(line)
         };
@@ -60,8 +59,35 @@ pub fn read_keys(
         .collect()
 }
 
+/// Returns the name of the format that a line appears to have, unless it is a plain key.
+fn other_format(line: &str, is_first: bool) -> Option<&'static str> {
+    let opened = line.strip_prefix(['[', '{']).map(str::trim_start);
+    let numbered = line.trim_start().split_once(") ");
+    let mut cells = line.split([',', ';']).map(|it| it.trim_matches('"'));
+    if opened.is_some_and(|it| it.is_empty() || it == "]" || it.starts_with(['"', '\'', '{'])) {
+        Some("JSON")
+    } else if numbered.is_some_and(|(number, _)| number.parse::<u64>().is_ok()) {
+        Some("the numbered output of redis-cli, which --raw turns off")
+    } else if is_first && cells.any(|it| it.eq_ignore_ascii_case("key")) {
+        Some("the header of a CSV file")
+    } else if is_quoted(line) {
+        Some("a quoted string of JSON or CSV")
+    } else if [" ", "- ", "---", "| ", "+--"]
+        .iter()
+        .any(|it| line.starts_with(it))
+    {
+        Some("a line of a table or of YAML")
+    } else {
+        None
+    }
+}
+
+/// Returns whether a line begins with a quoted string, alone or before further cells.
 fn is_quoted(line: &str) -> bool {
-    line.len() > 1 && line.starts_with('"') && line.trim_end_matches(',').ends_with('"')
+    ['"', '\''].into_iter().any(|quote| {
+        let rest = line.strip_prefix(quote).unwrap_or_default();
+        rest.ends_with(quote) || rest.contains(&format!("{quote},"))
+    })
 }
 
 #[cfg(test)]
@@ -92,6 +118,36 @@ mod tests {
         for file in [b"a\0\n\0", b"\0a\0\n"] {
             assert!(read(file).is_err_and(|it| it.contains("UTF-16")));
         }
+    }
+
+    #[test]
+    fn a_list_in_another_format_is_refused_by_its_name() {
+        for (file, format) in [
+            (r#"["item/a","item/b"]"#, "JSON"),
+            ("['item/a', 'item/b']", "JSON"),
+            ("[{\"key\":\"a\"}]", "JSON"),
+            ("{\n  \"a\": 1\n}", "JSON"),
+            ("key,value,expires_at\nitem/c,tea,\n", "CSV"),
+            ("id;Key\n1;item/c\n", "CSV"),
+            ("key\nitem/c\n", "CSV"),
+            ("\"item/c\",tea\n", "CSV"),
+            ("1) \"item/h\"\n2) \"item/i\"\n", "redis-cli"),
+            (" 1) item/h\n", "redis-cli"),
+            ("- item/a\n- item/b\n", "YAML"),
+            ("| item/a |\n", "table"),
+            ("item/f\0item/g\0", "zero byte"),
+        ] {
+            let read = read(file.as_bytes());
+            assert!(read.is_err_and(|it| it.contains(format)), "{file}");
+        }
+    }
+
+    #[test]
+    fn keys_that_resemble_another_format_are_read() {
+        for key in ["{tag}a", "{}a", "[1]", "a,b", "keys/1", "1)a", "-1", "\"a"] {
+            assert_eq!(read(key.as_bytes()), Ok(vec![key.into()]));
+        }
+        assert_eq!(read(b"\\x6bey\nkey"), Ok(vec!["key".into(); 2]));
     }
 
     #[test]
