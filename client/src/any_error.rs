@@ -4,6 +4,7 @@ use std::fmt;
 
 use thiserror::Error as ThisError;
 
+use crate::admin::AdminError;
 use crate::lock::LockError;
 use crate::watch::WatchError;
 use crate::{BatchError, Error, RangeError, TransactionError};
@@ -42,6 +43,9 @@ pub enum AnyError {
     /// A watch or a cache has ended.
     #[error(transparent)]
     Watch(#[from] WatchError),
+    /// An administrative call failed.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
 }
 
 impl AnyError {
@@ -54,6 +58,7 @@ impl AnyError {
             | AnyError::Lock(LockError::Call(error)) => error.is_undetermined(),
             AnyError::Batch(error) => error.is_undetermined(),
             AnyError::Transaction(error) => error.is_undetermined(),
+            AnyError::Admin(error) => error.is_undetermined(),
             AnyError::Lock(_) | AnyError::Watch(_) => false,
         }
     }

@@ -22,6 +22,7 @@
 //! `fork` does not copy the network thread, so a call in the child panics. Connect a new client there.
 
 // The calls are `#[inline]` or generic, so that only the programs that make them compile them.
+mod admin;
 mod calls;
 mod lock;
 mod scan;
@@ -32,6 +33,7 @@ mod worker;
 use crate::{Error, Options, ReadFrom};
 use worker::Worker;
 
+pub use admin::Admin;
 pub use lock::{Holders, Lock};
 pub use scan::{ExpiryPages, Pairs};
 pub use transaction::{Snapshot, Transaction, TransactionClient, TransactionPairs};

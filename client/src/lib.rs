@@ -18,6 +18,7 @@
 //! | read and write several keys in a transaction | [`TransactionClient`] |
 //! | take a lock, or elect a leader | [`lock`] |
 //! | follow changes, or keep a local copy | [`watch`] |
+//! | split, move and scatter regions, or set placement rules | [`admin`] |
 //! | test a program against a cluster of its own | [`testing`] |
 //!
 //! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. Methods that
@@ -70,6 +71,8 @@ mod transaction;
 pub mod watch;
 
 pub mod lock;
+
+pub mod admin;
 
 pub mod blocking;
 

@@ -18,6 +18,7 @@ mod error;
 mod first_contact;
 mod members;
 mod names;
+mod regions;
 mod request;
 
 use std::future::pending;
@@ -120,6 +121,24 @@ impl Link {
             round_trip: Mutex::default(),
             timeout,
         }
+    }
+
+    /// Returns a link to the same cluster over the same connections, with another timeout.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Link {
+        Link {
+            members: Mutex::new(self.members.lock().clone()),
+            ..Link::with_connections::<&str>(self.clock, self.connections.clone(), &[], timeout)
+        }
+    }
+
+    /// Returns the timeout of a call.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// Returns the addresses of all known members.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.members.lock().all_addresses().collect()
     }
 
     /// Sets the key format that each request declares in its metadata.

@@ -69,7 +69,7 @@ impl Default for Options {
 #[derive(Clone, Debug)]
 pub struct RawClient {
     pub(crate) driver: Arc<Driver>,
-    options: Options,
+    pub(crate) options: Options,
     read_from: ReadFrom,
 }
 

@@ -19,10 +19,12 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use thiserror::Error as ThisError;
 
-use crate::ClientBuilder;
+use crate::admin::KeyKind;
+use crate::{AnyError, ClientBuilder};
 
 /// The environment variable that names the program.
 const PROGRAM_VARIABLE: &str = "TINYKV_CTL";
@@ -47,6 +49,7 @@ pub struct Playground {
 pub struct PlaygroundOptions {
     stores: usize,
     program: Option<PathBuf>,
+    split_keys: Vec<Bytes>,
 }
 
 /// The error of a [`Playground`].
@@ -84,12 +87,24 @@ impl PlaygroundOptions {
         PlaygroundOptions {
             stores: 1,
             program: None,
+            split_keys: Vec::new(),
         }
     }
 
     /// Sets the number of stores. With three, the cluster keeps serving while one is down.
     pub fn stores(self, stores: usize) -> PlaygroundOptions {
         PlaygroundOptions { stores, ..self }
+    }
+
+    /// Makes each key the first of a region before the test starts, for raw and for transactional keys. The
+    /// test then crosses regions, as a large cluster does. [`RawClient::admin`](crate::RawClient::admin) splits
+    /// later.
+    pub fn split_at(
+        mut self,
+        keys: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> PlaygroundOptions {
+        self.split_keys.extend(keys.into_iter().map(Into::into));
+        self
     }
 
     /// Sets the path of `tinykv-ctl`.
@@ -111,17 +126,23 @@ impl Playground {
     /// Like `start`, but with options.
     ///
     /// # Errors
-    /// Fails like [`Playground::start`].
-    pub fn start_with(options: PlaygroundOptions) -> Result<Playground, PlaygroundError> {
+    /// Fails like [`Playground::start`], or if a split is refused.
+    pub fn start_with(mut options: PlaygroundOptions) -> Result<Playground, PlaygroundError> {
+        let split_keys = std::mem::take(&mut options.split_keys);
         let mut process = Process::spawn(options)?;
         let line = process.read_line()?;
         let placement = strings(&line, "address").next();
         let placement = placement.ok_or_else(|| failed(format!("it has printed `{line}`")))?;
-        Ok(Playground {
+        let playground = Playground {
             placement,
             redis_addresses: strings(&line, "redis").collect(),
             process: Mutex::new(process),
-        })
+        };
+        if !split_keys.is_empty() {
+            let split = playground.split(split_keys);
+            split.map_err(|error| failed(format!("cannot split: {error}")))?;
+        }
+        Ok(playground)
     }
 
     /// Returns a builder for clients of this cluster, of any kind.
@@ -155,6 +176,11 @@ impl Playground {
     /// Fails if there is no such store, or if it is not ready within a minute.
     pub fn restart_store(&self, index: usize) -> Result<(), PlaygroundError> {
         self.command("start", index)
+    }
+
+    fn split(&self, keys: Vec<Bytes>) -> Result<(), AnyError> {
+        let admin = self.builder().connect_blocking()?.admin();
+        Ok(admin.split(KeyKind::Any, keys)?)
     }
 
     fn command(&self, verb: &str, index: usize) -> Result<(), PlaygroundError> {

@@ -115,7 +115,7 @@ impl TransactionOptions {
 /// [serializable](TransactionClient::serializable).
 #[derive(Clone, Debug)]
 pub struct TransactionClient {
-    cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     is_serializable: bool,
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::Admin;
 use super::worker::Worker;
 use crate::transaction::Mode;
 use crate::transaction::writes::Next;
@@ -53,6 +54,14 @@ impl ClientBuilder {
 }
 
 impl TransactionClient {
+    /// See [`crate::TransactionClient::admin`].
+    pub fn admin(&self) -> Admin {
+        Admin {
+            inner: self.inner.admin(),
+            worker: self.worker.clone(),
+        }
+    }
+
     /// See [`crate::TransactionClient::with_options`].
     #[must_use]
     pub fn with_options(&self, options: Options) -> TransactionClient {

@@ -12,7 +12,7 @@ use crate::address::{self, ADDRESSES_MAX, Address, AddressError};
 const LEADER_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The known placement members and their leader.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Members {
     /// The members' addresses: first the given ones, then the discovered ones.
     addresses: Vec<Address>,

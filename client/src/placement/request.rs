@@ -148,6 +148,7 @@ requests! { PlacementClient, AtLeastOnce, placement:
     drain(DrainRequest) -> DrainResponse,
     evict_leaders(EvictLeadersRequest) -> EvictLeadersResponse,
     scatter(ScatterRequest) -> ScatterResponse,
+    pins(PinsRequest) -> PinsResponse,
     give_up(GiveUpRequest) -> GiveUpResponse,
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,

@@ -22,7 +22,7 @@ pub(crate) struct Cluster {
     pub(crate) driver: Arc<Driver>,
     keyspace: Keyspace,
     /// The time limit of a call.
-    limit: Duration,
+    pub(crate) limit: Duration,
     pub(super) background: Arc<Background>,
 }
 
