@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use tinykv_client::admin::AdminError;
 use tinykv_client::placement::CallError;
 use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
 
@@ -94,6 +95,21 @@ impl From<CallError> for Failure {
                 Failure::Refused(message)
             }
             CallError::OtherCluster { .. } => Failure::Refused(error.to_string()),
+        }
+    }
+}
+
+impl From<AdminError> for Failure {
+    fn from(error: AdminError) -> Failure {
+        match error {
+            AdminError::Unreachable(outage) => outage.into_cause().into(),
+            AdminError::Unfinished { .. } => {
+                Failure::Unreachable(format!("{error}; see `operator list`"))
+            }
+            AdminError::Ambiguous { .. } => {
+                Failure::Refused(format!("{error}: choose the kind with --raw or --txn"))
+            }
+            error => Failure::Refused(error.to_string()),
         }
     }
 }

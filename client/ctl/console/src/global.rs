@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_backup::KEY_FILE_VAR;
+use tinykv_client::admin::Admin;
 use tinykv_client::placement::Link;
 use tinykv_client::{Credentials, Options, RawClient, TransactionOptions};
 use tinykv_records::text::Format;
@@ -100,6 +101,11 @@ impl Global {
             self.call_timeout(),
             self.credentials.clone(),
         )
+    }
+
+    /// Creates a handle for administration, which waits for a change up to `--timeout`.
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.link()).with_wait_limit(self.timeout.unwrap_or(Duration::MAX))
     }
 
     /// Creates a client that connects lazily, so an invalid request is rejected without a connection.

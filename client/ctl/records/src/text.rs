@@ -113,7 +113,7 @@ pub fn format_bound(key: &[u8]) -> String {
     if key.is_empty() {
         return "-".to_owned();
     }
-    match tinykv_keys::memcomparable::decode(key) {
+    match tinykv_keys::memcomparable::decode_bound(key) {
         // These bounds divide raw keys as well.
         Some(user_key) if tinykv_keys::is_bootstrap_edge(key) => escaped(&user_key),
         Some(user_key) => format!("<txn> {}", truncate_key(&escaped(&user_key))),

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use tinykv_client::admin;
+use tinykv_placement::key_spaces::{BoundName, name_bounds};
 use tinykv_proto::metapb;
 use tinykv_proto::placement::RegionStatus;
 use tinykv_records::text;
@@ -84,6 +86,19 @@ pub(super) fn region_from_proto(status: &RegionStatus) -> Region {
     }
 }
 
+/// Formats the start and the end of a range of routing keys.
+pub(crate) fn format_bounds(start: &[u8], end: &[u8]) -> [String; 2] {
+    let [start_name, end_name] = name_bounds(start, end);
+    [(start_name, start), (end_name, end)].map(|(name, bound)| match name {
+        None if bound.is_empty() => "-".to_owned(),
+        None => text::truncate_key(&text::escaped(bound)),
+        Some(BoundName { space, key }) if key.is_empty() => format!("<{space}>"),
+        Some(BoundName { space, key }) => {
+            format!("<{space}> {}", text::truncate_key(&text::escaped(&key)))
+        }
+    })
+}
+
 fn peer_from_proto(peer: &metapb::Peer) -> Peer {
     let role = match metapb::PeerRole::try_from(peer.role) {
         Ok(metapb::PeerRole::Voter) => "voter",
@@ -100,6 +115,15 @@ fn peer_from_proto(peer: &metapb::Peer) -> Peer {
 }
 
 impl Region {
+    pub(crate) fn of(region: &admin::Region) -> Region {
+        region_from_proto(region.status())
+    }
+
+    /// Formats the region's start and end as users write keys, with their key spaces in words.
+    pub(crate) fn bounds_text(&self) -> [String; 2] {
+        format_bounds(&self.start, &self.end)
+    }
+
     /// Formats the stores of the region's peers, as in `1* 2 3 4(learner)`. A star marks the
     /// leader.
     pub(crate) fn peers_line(&self) -> String {

@@ -7,7 +7,7 @@ use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
 use tinykv_proto::placement::{CancelOperatorRequest, ListOperatorsRequest};
 
-use crate::region_ref::RegionRef;
+use crate::region_ref::{KindArgs, RegionRef};
 use crate::status::Operator;
 
 #[derive(Debug, Subcommand)]
@@ -26,6 +26,8 @@ pub(crate) enum OperatorCommand {
         /// Cancel the operator of this region, by id or by a key in it
         #[arg(long, value_name = "REGION", conflicts_with = "id")]
         region: Option<RegionRef>,
+        #[command(flatten)]
+        kind: KindArgs,
     },
 }
 
@@ -40,9 +42,9 @@ impl OperatorCommand {
                 };
                 print(global.output(), &list(&link, request).await?);
             }
-            OperatorCommand::Cancel { id, region } => {
+            OperatorCommand::Cancel { id, region, kind } => {
                 let region_id = match region {
-                    Some(region) => region.id(global).await?,
+                    Some(region) => kind.finder(global).await?.id(&region).await?,
                     None => 0,
                 };
                 let request = CancelOperatorRequest {
@@ -63,10 +65,7 @@ impl OperatorCommand {
 }
 
 /// Fetches the matching operators from the placement driver.
-pub(crate) async fn list(
-    link: &Link,
-    request: ListOperatorsRequest,
-) -> Result<Vec<Operator>, Failure> {
+async fn list(link: &Link, request: ListOperatorsRequest) -> Result<Vec<Operator>, Failure> {
     let answer = link.call_until_answered(request).await?;
     Ok(answer.operators.iter().map(Operator::of).collect())
 }

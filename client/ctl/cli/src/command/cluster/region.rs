@@ -1,16 +1,17 @@
-//! `region list | show | find | hot`, and dispatch to the commands in [`operate`].
+//! `region list | show | find | hot`, and dispatch to the other commands on regions.
+
+use std::collections::BTreeSet;
 
 use clap::Subcommand;
+use serde::Serialize;
+use tinykv_client::admin::Selection;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
-use tinykv_console::range::check_order;
-use tinykv_keys::Bounds;
-use tinykv_placement::key_spaces::{BoundName, is_built_in, name_bounds};
-use tinykv_records::text;
+use tinykv_placement::key_spaces::is_built_in;
 
-use super::{keep, operate, scatter};
-use crate::region_ref::RegionRef;
+use super::{keep, operate, pins, scatter};
+use crate::region_ref::{KindArgs, RegionRef, kind_name, parse_range};
 use crate::status::{Overview, Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
@@ -22,6 +23,8 @@ pub(crate) enum RegionCommand {
     Show {
         /// Region id, or a key in the region
         id: RegionRef,
+        #[command(flatten)]
+        kind: KindArgs,
     },
     /// List the busiest regions, by recent reads and writes
     Hot(Hot),
@@ -29,6 +32,8 @@ pub(crate) enum RegionCommand {
     Find {
         /// Key, in the format of --format
         key: String,
+        #[command(flatten)]
+        kind: KindArgs,
     },
     /// Split regions at a list of keys, or one region in the middle
     Split(super::split::Split),
@@ -44,6 +49,8 @@ pub(crate) enum RegionCommand {
     Move(operate::Move),
     /// Spread the peers and leaders of regions evenly over the stores
     Scatter(scatter::Scatter),
+    /// Release the pins of splits, moves and transfers, so that the scheduler may undo them
+    Unpin(pins::Unpin),
     /// Keep the keys with a prefix in one region, or list the kept prefixes
     Keep(keep::Keep),
     /// Replace regions that have no good replica by empty ones
@@ -58,6 +65,14 @@ pub(crate) struct List {
     /// End key, exclusive
     #[arg(long, value_name = "KEY")]
     to: Option<String>,
+    /// List only the regions that hold keys with this prefix
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "to"])]
+    prefix: Option<String>,
+    #[command(flatten)]
+    kind: KindArgs,
+    /// List only pinned regions, with their pins and whether these are met
+    #[arg(long)]
+    pinned: bool,
     /// List only regions with a peer on this store
     #[arg(long, value_name = "STORE")]
     store: Option<StoreRef>,
@@ -88,32 +103,40 @@ pub(crate) struct Hot {
     limit: usize,
 }
 
+/// The region of a key.
+#[derive(Debug, Serialize)]
+struct KeyRegion {
+    #[serde(flatten)]
+    region: Region,
+    /// `raw`, `transactional` or `both`.
+    kind: &'static str,
+}
+
+/// The JSON output of `region find`.
+#[derive(Debug, Serialize)]
+struct KeyRegions<'a> {
+    #[serde(flatten)]
+    first: &'a KeyRegion,
+    /// The region of the transactional key, if the first is that of the raw key and both are meant.
+    also: Option<&'a KeyRegion>,
+}
+
 impl RegionCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             RegionCommand::List(list) => list.run(global).await,
-            RegionCommand::Show { id } => {
-                let id = id.id(global).await?;
-                let regions = overview_with_regions(&global.link()).await?.region_list;
-                let region = regions
-                    .iter()
-                    .find(|region| region.id == id)
-                    .ok_or_else(|| {
-                        Failure::Refused(format!("there is no region {id}; see `region list`"))
-                    })?;
-                show(global.output(), region);
-                Ok(())
-            }
-            RegionCommand::Find { key } => {
-                let key = global.parse_key(&key)?;
-                let regions = overview_with_regions(&global.link()).await?.region_list;
-                let region = regions
-                    .iter()
-                    .find(|region| contains(region, &key))
-                    .ok_or_else(|| Failure::Refused("no region holds this key yet".to_owned()))?;
-                show(global.output(), region);
-                Ok(())
-            }
+            RegionCommand::Show { id, kind } => match id {
+                RegionRef::Key(key) => find(global, &key, &kind).await,
+                RegionRef::Id(id) => {
+                    let region = Region::of(&kind.finder(global).await?.region(id).await?);
+                    match global.output() {
+                        Output::Json => output::print_json(&region),
+                        Output::Table => print_with_causes(&[region]),
+                    }
+                    Ok(())
+                }
+            },
+            RegionCommand::Find { key, kind } => find(global, &key, &kind).await,
             RegionCommand::GiveUp(give_up) => give_up.run(global).await,
             RegionCommand::Hot(hot) => hot.run(global).await,
             RegionCommand::Split(split) => split.run(global).await,
@@ -123,6 +146,7 @@ impl RegionCommand {
             RegionCommand::RemovePeer(remove) => remove.remove(global).await,
             RegionCommand::Move(moved) => moved.run(global).await,
             RegionCommand::Scatter(scatter) => scatter.run(global).await,
+            RegionCommand::Unpin(unpin) => unpin.run(global).await,
             RegionCommand::Keep(keep) => keep.run(global).await,
         }
     }
@@ -130,19 +154,20 @@ impl RegionCommand {
 
 impl List {
     async fn run(self, global: &Global) -> Result<(), Failure> {
-        let parse = |key: Option<String>| -> Result<Option<Vec<u8>>, Failure> {
-            key.map(|key| global.format.parse(&key))
-                .transpose()
-                .map_err(Failure::Refused)
+        let [prefix, from, to] = [&self.prefix, &self.from, &self.to].map(Option::as_deref);
+        let all = self.kind.is_given().then(|| Selection::prefix(""));
+        let selected = match parse_range(global, prefix, from, to)?.or(all) {
+            Some(range) => {
+                let finder = self.kind.finder(global).await?;
+                let regions = finder.admin.regions(finder.kind, range).await?;
+                Some(BTreeSet::from_iter(regions.iter().map(|it| it.id().0)))
+            }
+            None => None,
         };
         let store = match &self.store {
             Some(store) => Some(store.id(global).await?),
             None => None,
         };
-        let (from, to) = (parse(self.from)?, parse(self.to)?);
-        if let Some((from, to)) = from.as_ref().zip(to.as_ref()) {
-            check_order(from, to)?;
-        }
         let mut overview = overview_with_regions(&global.link()).await?;
         if let Some(id) = store.filter(|id| overview.stores.iter().all(|it| it.id != *id)) {
             return Err(Failure::Refused(format!(
@@ -150,19 +175,27 @@ impl List {
             )));
         }
         overview.warn_before(global.output());
-        let is_filtered = from.is_some() || to.is_some() || store.is_some() || self.incomplete;
-        let folds = global.output() == Output::Table && !self.all && !is_filtered;
+        let is_filtered = selected.is_some() || store.is_some() || self.incomplete;
+        let folds = global.output() == Output::Table && !self.all && !self.pinned && !is_filtered;
         let mut regions = std::mem::take(&mut overview.region_list);
         let total = regions.len();
         regions.retain(|region| !(folds && is_idle(region, &overview)));
         let folded = total - regions.len();
         regions.retain(|region| {
-            from.as_ref().is_none_or(|from| ends_after(region, from))
-                && to.as_ref().is_none_or(|to| starts_before(region, to))
+            selected.as_ref().is_none_or(|it| it.contains(&region.id))
                 && store.is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
         });
         regions.retain(|region| !(self.incomplete && region.complete && region.cause.is_empty()));
-        regions.truncate(self.limit.unwrap_or(usize::MAX));
+        let limit = self.limit.unwrap_or(usize::MAX);
+        if self.pinned {
+            let mut pins = global.admin().pins().await?;
+            let listed = BTreeSet::from_iter(regions.iter().map(|it| it.id));
+            pins.retain(|pin| !is_filtered || pin.region.is_some_and(|it| listed.contains(&it.0)));
+            pins.truncate(limit);
+            pins::print(global.output(), &pins, &regions);
+            return Ok(());
+        }
+        regions.truncate(limit);
         print(global.output(), &regions);
         if folded > 0 {
             let count = output::format_count(folded as u64, "empty built-in region");
@@ -205,7 +238,7 @@ impl Hot {
             "keys/s",
         ];
         output::list(global.output(), &regions, &header, |region| {
-            let [from, to] = format_bounds(region);
+            let [from, to] = region.bounds_text();
             vec![
                 region.id.to_string(),
                 from,
@@ -232,28 +265,23 @@ impl Hot {
     }
 }
 
-fn contains(region: &Region, key: &[u8]) -> bool {
-    Bounds::new(&region.start, &region.end).contains_raw(key)
-}
-
-fn ends_after(region: &Region, key: &[u8]) -> bool {
-    region.end.is_empty() || key < region.end.as_ref()
-}
-
-fn starts_before(region: &Region, key: &[u8]) -> bool {
-    region.start.as_ref() < key
-}
-
-/// Formats a region's start and end, with their key spaces in words.
-fn format_bounds(region: &Region) -> [String; 2] {
-    let [start, end] = name_bounds(&region.start, &region.end);
-    [(start, &region.start), (end, &region.end)].map(|(name, bound)| match name {
-        None => text::format_bound(bound),
-        Some(BoundName { space, key }) if key.is_empty() => format!("<{space}>"),
-        Some(BoundName { space, key }) => {
-            format!("<{space}> {}", text::truncate_key(&text::escaped(&key)))
+/// Shows the region of a key, or both if it has two.
+async fn find(global: &Global, key: &str, kind: &KindArgs) -> Result<(), Failure> {
+    let found = kind.finder(global).await?.regions_to_show(key).await?;
+    match global.output() {
+        Output::Table => print_with_causes(&Vec::from_iter(found.iter().map(Region::of))),
+        Output::Json => {
+            let found = Vec::from_iter(found.iter().map(|it| KeyRegion {
+                region: Region::of(it),
+                kind: kind_name(it.kind()),
+            }));
+            output::print_json(&KeyRegions {
+                first: found.first().expect("a look-up has a region"),
+                also: found.get(1),
+            });
         }
-    })
+    }
+    Ok(())
 }
 
 fn print(output: Output, regions: &[Region]) {
@@ -261,7 +289,7 @@ fn print(output: Output, regions: &[Region]) {
         "region", "from", "to", "stores", "epoch", "size", "keys", "state",
     ];
     output::list(output, regions, &header, |region| {
-        let [from, to] = format_bounds(region);
+        let [from, to] = region.bounds_text();
         vec![
             region.id.to_string(),
             from,
@@ -275,19 +303,15 @@ fn print(output: Output, regions: &[Region]) {
     });
 }
 
-fn show(output: Output, region: &Region) {
-    match output {
-        Output::Json => output::print_json(region),
-        Output::Table => {
-            let Region {
-                id, state, cause, ..
-            } = region;
-            if !cause.is_empty() {
-                output::print_note(&format!(
-                    "region {id} is {state}: {cause}; see `tinykv-ctl status`"
-                ));
-            }
-            print(output, std::slice::from_ref(region));
-        }
+/// Prints a table of regions, after the reason of each that is not healthy.
+fn print_with_causes(regions: &[Region]) {
+    for region in regions.iter().filter(|it| !it.cause.is_empty()) {
+        let Region {
+            id, state, cause, ..
+        } = region;
+        output::print_note(&format!(
+            "region {id} is {state}: {cause}; see `tinykv-ctl status`"
+        ));
     }
+    print(Output::Table, regions);
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde_json::json;
+use tinykv_client::admin::Rule;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output};
@@ -10,11 +11,12 @@ use tinykv_placement::convert::rules::rule_to_proto;
 use tinykv_placement::rules::RuleSummary;
 use tinykv_placement::state::PlacementRule;
 use tinykv_placement::view::Usage;
+use tinykv_proto::placement::ChangeRuleRequest;
 use tinykv_proto::placement::change_rule_request::Change;
-use tinykv_proto::placement::{ChangeRuleRequest, OverviewRequest};
 use tinykv_records::text;
 
 use super::{label, simulate};
+use crate::status::request_overview;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RuleCommand {
@@ -87,25 +89,23 @@ impl RuleCommand {
                     prefix: scope.prefix(global)?,
                     ..PlacementRule::default()
                 };
-                // Placement accepts the removal of a missing rule, so that the call can be repeated.
-                if !exists(global, &rule).await? {
+                let exists = if dry_run {
+                    global.admin().has_rule(&rule.prefix).await?
+                } else {
+                    global.admin().remove_rule(rule.prefix.clone()).await?
+                };
+                let name = rule.name();
+                if !exists {
                     return Err(Failure::Refused(format!(
-                        "{} does not exist; see `rule list`",
-                        rule.name()
+                        "{name} does not exist; see `rule list`"
                     )));
                 }
-                let change = Change::Remove(rule.prefix.clone());
                 if dry_run {
-                    simulate::forecast(global, simulate::Change::Rule(request(change))).await
-                } else {
-                    apply(
-                        global,
-                        &rule,
-                        change,
-                        &format!("{} is removed", rule.name()),
-                    )
-                    .await
+                    let change = request(Change::Remove(rule.prefix));
+                    return simulate::forecast(global, simulate::Change::Rule(change)).await;
                 }
+                show(global, &rule, &format!("{name} is removed"));
+                Ok(())
             }
         }
     }
@@ -147,48 +147,29 @@ fn request(change: Change) -> ChangeRuleRequest {
     }
 }
 
-async fn apply(
-    global: &Global,
-    rule: &PlacementRule,
-    change: Change,
-    sentence: &str,
-) -> Result<(), Failure> {
-    global.link().call_until_answered(request(change)).await?;
+fn show(global: &Global, rule: &PlacementRule, sentence: &str) {
     global.show(&json!({ "prefix": text::escaped(&rule.prefix) }), sentence);
-    Ok(())
 }
 
 async fn set(global: &Global, rule: &PlacementRule) -> Result<(), Failure> {
-    let (name, parts) = (rule.name(), rule.to_string());
-    let sentence = if !parts.is_empty() {
-        format!("{name} is set: {parts}; `tinykv-ctl rule list` shows the progress")
-    } else if exists(global, rule).await? {
-        // A request to measure a prefix must not release its replicas.
-        let sentence =
-            format!("{name} exists, and is unchanged; `tinykv-ctl rule list` shows its use");
-        global.show(&json!({ "prefix": text::escaped(&rule.prefix) }), &sentence);
-        return Ok(());
-    } else {
-        format!("{name} is set; `tinykv-ctl rule list` shows its use")
-    };
-    apply(global, rule, Change::Set(rule_to_proto(rule)), &sentence).await
-}
-
-async fn exists(global: &Global, rule: &PlacementRule) -> Result<bool, Failure> {
-    let rules = summaries(global).await?;
-    Ok(rules.iter().any(|it| it.name == rule.name()))
-}
-
-async fn summaries(global: &Global) -> Result<Vec<RuleSummary>, Failure> {
-    let overview = global
-        .link()
-        .call_until_answered(OverviewRequest::default())
+    let is_set = global
+        .admin()
+        .set_rule(Rule::from_proto(rule_to_proto(rule)))
         .await?;
-    Ok(RuleSummary::all(&overview))
+    let (name, parts) = (rule.name(), rule.to_string());
+    let sentence = if !is_set {
+        format!("{name} exists, and is unchanged; `tinykv-ctl rule list` shows its use")
+    } else if parts.is_empty() {
+        format!("{name} is set; `tinykv-ctl rule list` shows its use")
+    } else {
+        format!("{name} is set: {parts}; `tinykv-ctl rule list` shows the progress")
+    };
+    show(global, rule, &sentence);
+    Ok(())
 }
 
 async fn list(global: &Global) -> Result<(), Failure> {
-    let rules = summaries(global).await?;
+    let rules = RuleSummary::all(&request_overview(&global.link(), false).await?);
     if global.output() == Output::Table && rules.is_empty() {
         output::print_line("there are no placement rules");
         return Ok(());
@@ -221,5 +202,8 @@ async fn list(global: &Global) -> Result<(), Failure> {
             it.state.clone(),
         ]
     });
+    if global.output() == Output::Table && rules.iter().any(|it| it.usage.is_some()) {
+        output::print_note("sizes and numbers of keys are estimates");
+    }
     Ok(())
 }

@@ -1,107 +1,133 @@
 //! `region scatter`: spreads the peers and leaders of regions evenly over the stores.
 
-use std::time::Duration;
+use std::path::PathBuf;
 
-use serde::Serialize;
+use serde_json::json;
+use tinykv_client::admin::{ScatterProgress, Selection};
+use tinykv_client::routing::RegionId;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
-use tinykv_proto::placement::ScatterRequest;
-use tokio::time::Instant;
 
-use super::wait::{Stage, poll_until_done};
-use crate::region_ref::RegionRef;
+use super::key_file;
+use super::wait::{DefaultWait, Stage, poll_until_done};
+use crate::region_ref::{Finder, KindArgs, RegionRef, parse_range};
 
 /// Flags of `region scatter`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(
+    override_usage = "tinykv-ctl region scatter [OPTIONS] <REGION|--all>\n       \
+                      tinykv-ctl region scatter [OPTIONS] <--prefix <KEY>|--from <KEY> --to <KEY>|--file <FILE>>",
+    after_help = "\
+A prefix or a range means the regions that begin in it. Pinned replicas and leaders stay where they are, and \
+the result is not pinned. If the regions cannot be spread, the command gives the reason and exits with 1."
+)]
 pub(crate) struct Scatter {
     #[command(flatten)]
     which: RegionSelector,
-    /// Wait until the regions are spread and show the progress, up to --timeout
-    #[arg(long)]
-    wait: bool,
+    #[command(flatten)]
+    kind: KindArgs,
+    #[command(flatten)]
+    waiting: DefaultWait,
 }
 
 /// The regions to scatter.
 #[derive(Clone, Debug, clap::Args)]
-#[group(required = true, multiple = false)]
+#[group(required = true, multiple = true)]
 struct RegionSelector {
     /// Region ids, or keys in the regions
-    #[arg(value_name = "REGION", value_parser = RegionRef::parse_nonzero)]
+    #[arg(
+        value_name = "REGION",
+        value_parser = RegionRef::parse_nonzero,
+        conflicts_with_all = ["all", "prefix", "from", "to"]
+    )]
     ids: Vec<RegionRef>,
     /// All regions
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["prefix", "from", "to", "file", "raw", "txn", "keyspace"])]
     all: bool,
-}
-
-/// The progress of a scatter.
-#[derive(Clone, Debug, Serialize)]
-struct Progress {
-    left: u32,
-    moving: u32,
-    blocked_by: Vec<String>,
-    /// Whether the placement leader has changed. A new leader does not know about the scatter.
-    #[serde(skip)]
-    is_forgotten: bool,
+    /// The regions of the keys with this prefix
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["from", "to", "file"])]
+    prefix: Option<String>,
+    /// Start key of a range
+    #[arg(long, value_name = "KEY", conflicts_with = "file")]
+    from: Option<String>,
+    /// End key of a range, exclusive
+    #[arg(long, value_name = "KEY", conflicts_with = "file")]
+    to: Option<String>,
+    /// File with one key on each line, as for `region split`; - for standard input
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
 }
 
 impl Scatter {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let began = Instant::now();
-        let ids = &RegionRef::ids(&self.which.ids, global).await?;
-        let mut progress = request_scatter(global, ids, true, Duration::ZERO).await?;
-        if self.wait {
-            let look = async || request_scatter(global, ids, false, began.elapsed()).await;
+        let finder = self.kind.finder(global).await?;
+        let groups = self.which.groups(&finder).await?;
+        let (scatter, mut progress) = finder.admin.begin_scatter(groups).await?;
+        if self.waiting.waits() {
+            let look = async || scatter.poll().await.map_err(Failure::from);
             let not_yet = "the regions are not spread";
-            let stage = Progress::stage;
             progress =
                 poll_until_done(global, not_yet, "store list", progress, stage, look).await?;
         }
         let sentence = match progress.left {
             0 => "the regions are spread".to_owned(),
-            _ => progress.line(),
+            _ => describe(&progress),
         };
-        global.show(&progress, &sentence);
+        let ScatterProgress {
+            left,
+            moving,
+            blocked_by,
+        } = progress;
+        global.show(
+            &json!({ "left": left, "moving": moving, "blocked_by": blocked_by }),
+            &sentence,
+        );
         Ok(())
     }
 }
 
-impl Progress {
-    fn line(&self) -> String {
-        format!(
-            "{} regions left to spread, {} being moved",
-            self.left, self.moving
-        )
-    }
-
-    fn stage(&self) -> Stage {
-        if self.is_forgotten {
-            let sentence = "placement has a new leader, which does not continue it: run the command \
-                            again to spread the remaining regions";
-            return Stage::Cancelled(sentence.to_owned());
+impl RegionSelector {
+    /// Returns the groups of regions that are each spread among themselves. An empty group means all regions.
+    async fn groups(&self, finder: &Finder<'_>) -> Result<Vec<Vec<RegionId>>, Failure> {
+        if self.all {
+            return Ok(vec![Vec::new()]);
         }
-        match self.left {
-            0 => Stage::Done,
-            _ => Stage::blocked(self.line(), &self.blocked_by),
+        let [prefix, from, to] = [&self.prefix, &self.from, &self.to].map(Option::as_deref);
+        if let Some(range) = parse_range(finder.global, prefix, from, to)? {
+            return Ok(finder.admin.scatter_groups(finder.kind, range).await?);
+        }
+        let (ids, mut keys) = finder.ids_and_keys(&self.ids)?;
+        if let Some(file) = &self.file {
+            keys.extend(key_file::read(file, finder.global)?);
+        }
+        let ids = Vec::from_iter(ids.into_iter().map(RegionId));
+        match (keys.is_empty(), ids.is_empty()) {
+            (true, true) => Err(Failure::Refused(key_file::NO_KEYS.to_owned())),
+            (true, false) => Ok(vec![ids]),
+            (false, _) => {
+                let mut groups = finder
+                    .admin
+                    .scatter_groups(finder.kind, Selection::Keys(keys))
+                    .await?;
+                let others = Vec::from_iter(
+                    ids.into_iter()
+                        .filter(|id| !groups.iter().any(|it| it.contains(id))),
+                );
+                groups[0].extend(others);
+                Ok(groups)
+            }
         }
     }
 }
 
-async fn request_scatter(
-    global: &Global,
-    ids: &[u64],
-    begin: bool,
-    since: Duration,
-) -> Result<Progress, Failure> {
-    let request = ScatterRequest {
-        header: None,
-        region_ids: ids.to_vec(),
-        begin,
-    };
-    let answer = global.link().call_until_answered(request).await?;
-    Ok(Progress {
-        left: answer.left,
-        moving: answer.moving,
-        blocked_by: answer.blocked_by,
-        is_forgotten: Duration::from_millis(answer.known_for_ms) < since,
-    })
+fn describe(progress: &ScatterProgress) -> String {
+    let ScatterProgress { left, moving, .. } = progress;
+    format!("{left} regions left to spread, {moving} being moved")
+}
+
+fn stage(progress: &ScatterProgress) -> Stage {
+    match progress.left {
+        0 => Stage::Done,
+        _ => Stage::blocked(describe(progress), &progress.blocked_by),
+    }
 }

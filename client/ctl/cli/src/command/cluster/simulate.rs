@@ -5,6 +5,7 @@ use std::time::Duration;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output, format_count, format_duration, format_size};
+use tinykv_proto::explain::Forecast;
 use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::{LabelStoreRequest, Setting, SimulateRequest};
 
@@ -64,8 +65,9 @@ impl SimulateCommand {
     }
 }
 
-pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Failure> {
-    let (mut patient, is_operator) = (global.clone(), matches!(change, Change::Operator(_)));
+/// Returns placement's forecast of a change.
+pub(super) async fn request_forecast(global: &Global, change: Change) -> Result<Forecast, Failure> {
+    let mut patient = global.clone();
     global.link().leader().await?;
     patient.timeout.get_or_insert(TIMEOUT);
     let answer = patient
@@ -75,9 +77,18 @@ pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Fail
             change: Some(change),
         })
         .await?;
-    let forecast = answer.forecast.unwrap_or_default();
+    Ok(answer.forecast.unwrap_or_default())
+}
+
+/// Prints the forecast of a change.
+pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Failure> {
+    let is_operator = matches!(change, Change::Operator(_));
+    let forecast = request_forecast(global, change).await?;
     match global.output() {
         Output::Json => output::print_json(&forecast),
+        Output::Table if is_operator && forecast.decisions.is_empty() => {
+            output::print_line("nothing would move: the goal is already met");
+        }
         Output::Table if is_operator => forecast.decisions.iter().for_each(explain::print),
         Output::Table => {
             let mut sentence = format!(

@@ -23,7 +23,7 @@ use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Status};
 
-use crate::region_ref::RegionRef;
+use crate::region_ref::{KindArgs, RegionRef};
 use crate::status::{overview_with_regions, request_page};
 use verdict::Verdict;
 
@@ -58,6 +58,8 @@ pub(crate) struct Check {
     /// Check only regions with keys below this one
     #[arg(long, value_name = "KEY")]
     to: Option<String>,
+    #[command(flatten)]
+    kind: KindArgs,
 }
 
 /// A region's current metadata and the address of its leader.
@@ -99,8 +101,12 @@ impl Check {
             link: global.link(),
             ahead: BTreeMap::new(),
         };
+        let finder = self.kind.finder(global).await?;
         if !self.ids.is_empty() {
-            let ids = RegionRef::ids(&self.ids, global).await?;
+            let mut ids = Vec::new();
+            for region in &self.ids {
+                ids.extend(finder.ids_to_show(region).await?);
+            }
             for (id, start) in start_keys(&locator.link, &ids).await? {
                 found.push(check(global, &mut locator, &start, Some(id)).await?.0);
             }
@@ -113,15 +119,29 @@ impl Check {
             let sentence = "the range is empty: --from must be below --to";
             return Err(Failure::Refused(sentence.to_owned()));
         }
-        let mut start = from;
-        loop {
-            let (verdict, end) = check(global, &mut locator, &start, None).await?;
-            found.push(verdict);
-            if end.is_empty() || to.as_ref().is_some_and(|to| *to <= end) {
-                return Ok(());
+        // The keys of each kind are one range of routing keys. The ranges may overlap.
+        let mut spans = Vec::from_iter(finder.admin.key_sets(finder.kind).into_iter().map(|set| {
+            let mut span = set.surroundings(&from, &[]);
+            if let Some(to) = &to {
+                span.end = set.cut_before(to).into_bytes();
             }
-            start = end;
+            span
+        }));
+        spans.sort();
+        let mut checked_below = Bytes::new();
+        for span in spans {
+            let mut start = checked_below.clone().max(Bytes::from(span.start));
+            while span.end.is_empty() || start < span.end {
+                let (verdict, end) = check(global, &mut locator, &start, None).await?;
+                found.push(verdict);
+                if end.is_empty() {
+                    return Ok(());
+                }
+                checked_below.clone_from(&end);
+                start = end;
+            }
         }
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use tinykv_console::output::{self, Output, format_duration, format_size};
 use tinykv_proto::explain::{Decision, Explanation};
 use tinykv_proto::placement::{ExplainRequest, explain_request};
 
-use crate::region_ref::RegionRef;
+use crate::region_ref::{KindArgs, RegionRef};
 use crate::store_ref::StoreRef;
 
 #[derive(Debug, clap::Args)]
@@ -24,6 +24,8 @@ enum Subject {
     Region {
         /// Region id, or a key in the region
         id: RegionRef,
+        #[command(flatten)]
+        kind: KindArgs,
     },
     /// Show how a store's load compares with the others, and the moves to and from it
     Store {
@@ -45,22 +47,25 @@ pub(crate) enum SchedulerCommand {
 
 impl Explain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let subject = Some(match self.subject {
-            Subject::Region { id } => explain_request::Subject::RegionId(id.id(global).await?),
-            Subject::Store { id } => explain_request::Subject::StoreId(id.id(global).await?),
-            Subject::Operator { id } => explain_request::Subject::OperatorId(id),
-        });
-        let Explanation {
-            notes, decisions, ..
-        } = fetch_explanation(
-            global,
-            ExplainRequest {
+        let subjects = match self.subject {
+            Subject::Region { id, kind } => {
+                let ids = kind.finder(global).await?.ids_to_show(&id).await?;
+                Vec::from_iter(ids.into_iter().map(explain_request::Subject::RegionId))
+            }
+            Subject::Store { id } => vec![explain_request::Subject::StoreId(id.id(global).await?)],
+            Subject::Operator { id } => vec![explain_request::Subject::OperatorId(id)],
+        };
+        let (mut notes, mut decisions) = (Vec::new(), Vec::new());
+        for subject in subjects {
+            let request = ExplainRequest {
                 header: None,
-                subject,
+                subject: Some(subject),
                 limit: self.limit,
-            },
-        )
-        .await?;
+            };
+            let explanation = fetch_explanation(global, request).await?;
+            notes.extend(explanation.notes);
+            decisions.extend(explanation.decisions);
+        }
         if global.output() == Output::Json {
             output::print_json(&serde_json::json!({"notes": notes, "decisions": decisions}));
             return Ok(());

@@ -11,7 +11,7 @@ use tinykv_proto::explain::TimelineRequest;
 use tinykv_proto::explain::process_client::ProcessClient;
 
 use crate::processes::{self, Process};
-use crate::region_ref::RegionRef;
+use crate::region_ref::{KindArgs, RegionRef};
 use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Subcommand)]
@@ -20,24 +20,33 @@ pub(crate) enum TimelineCommand {
     Region {
         /// Region id, or a key in the region
         id: RegionRef,
+        #[command(flatten)]
+        kind: KindArgs,
     },
 }
 
 impl TimelineCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let TimelineCommand::Region { id } = self;
-        let id = id.id(global).await?;
+        let TimelineCommand::Region { id, kind } = self;
+        let ids = kind.finder(global).await?.ids_to_show(&id).await?;
         let all = processes::list_all(
             &fetch_overview(&global.link()).await?,
             &global.credentials,
             global.call_timeout(),
         );
         let ask = async |store: &Process| {
-            store.unpack_response(
-                ProcessClient::new(store.channel.clone())
-                    .timeline(TimelineRequest { region_id: id })
-                    .await,
-            )
+            let mut events = Vec::new();
+            for &region_id in &ids {
+                let mut client = ProcessClient::new(store.channel.clone());
+                let answer = client.timeline(TimelineRequest { region_id }).await;
+                for mut event in store.unpack_response(answer)?.events {
+                    if ids.len() > 1 {
+                        event.text = format!("region {region_id}: {}", event.text);
+                    }
+                    events.push(event);
+                }
+            }
+            Ok::<_, Failure>(events)
         };
         let mut events = Vec::new();
         let mut left_out = Vec::new();
@@ -46,7 +55,7 @@ impl TimelineCommand {
                 Err(Failure::Unreachable(sentence)) => {
                     left_out.push(format!("{sentence}, and is left out"));
                 }
-                answer => events.extend(answer?.events),
+                answer => events.extend(answer?),
             }
         }
         let completeness = if left_out.is_empty() {
@@ -56,8 +65,9 @@ impl TimelineCommand {
         };
         if events.is_empty() {
             completeness?;
+            let ids = Vec::from_iter(ids.iter().map(u64::to_string)).join(" or ");
             return Err(Failure::Refused(format!(
-                "no store has events of region {id}; see `region list`"
+                "no store has events of region {ids}; see `region list`"
             )));
         }
         events.sort_by_key(|event| Reverse(event.age_ms));
