@@ -11,7 +11,7 @@ const STORE: Node = Node::Store(0);
 /// Returns the command that splits at `count` keys.
 fn split_command(count: usize) -> String {
     let keys = (0..count).map(|it| format!(" k{it:05}"));
-    format!("region split --wait{}", keys.collect::<String>())
+    format!("region split --no-pin --wait{}", keys.collect::<String>())
 }
 
 fn output(cluster: &Cluster, command: &str) -> String {
@@ -76,6 +76,6 @@ fn placement_refuses_regions_beyond_its_own_memory() {
     std::fs::write(list, keys.collect::<String>()).expect("it is writable");
 
     let remedy = "raise the --memory of its members";
-    cluster.assert_refused("region split --file list --wait", remedy);
+    cluster.assert_refused("region split --raw --file list --wait", remedy);
     assert!(region_count(&cluster) < 150);
 }

@@ -82,7 +82,7 @@ fn regions_with_the_longest_boundaries_are_split_and_listed_in_pages() {
         let count = |cluster: &Cluster| cluster.json("region list").as_array().map(Vec::len);
         let expected = count(cluster).ok_or("no list")? + 64;
         std::fs::write(cluster.log_dir().join("list"), longest_keys(64).join("\n"))?;
-        cluster.ctl_ok(&["region", "split", "--file", "list", "--wait"]);
+        cluster.ctl_ok(&["region", "split", "--raw", "--file", "list", "--wait"]);
         assert_eq!(count(cluster), Some(expected));
 
         let address = cluster.address(Node::Placement(0));

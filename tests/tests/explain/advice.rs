@@ -112,7 +112,7 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
     .await;
     let table = cluster.ctl_ok(&["region", "list", "--all", "-o", "table"]);
     assert!(
-        table.contains(" <keys after r> ") && !table.contains("<txn>") && !table.contains('\\'),
+        table.contains(" <fixed> r ") && !table.contains("<txn>") && !table.contains('\\'),
         "{table}"
     );
 

@@ -27,7 +27,7 @@ async fn a_list_of_keys_is_split_in_any_order_and_number_and_again() {
     let jobs = Vec::from_iter((0..150).rev().map(|it| format!("job/{it}")));
     std::fs::write(cluster.log_dir().join("keys.txt"), jobs.join("\r\n")).expect("written");
     for arguments in [
-        "orders/ accounts/ zones/ orders/",
+        "--raw orders/ accounts/ zones/ orders/",
         "job/7",
         "--file keys.txt",
         "--file keys.txt log/1",

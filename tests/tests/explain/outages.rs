@@ -82,7 +82,7 @@ async fn all_reports_agree_in_each_outage_of_stores() {
         if health == "degraded" {
             // The region's leader is lost in the first outage, and survives the second.
             let leader = cluster.address(Node::Store(usize::from(signal == Signal::SIGSTOP)));
-            let line = format!("region transfer-leader key --to {leader} --wait");
+            let line = format!("region transfer-leader key --to {leader} --no-pin --wait");
             println!("{}", printed(&cluster, &line).await);
         }
         if health == "unavailable" && stores != [0] {

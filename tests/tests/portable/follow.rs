@@ -208,7 +208,7 @@ fn a_busy_redis_is_moved_across_two_kills_and_back() {
     let Some((_redis, mut redis, address)) = source("redis-server", &cluster) else {
         return;
     };
-    cluster.ctl_ok(&["region", "split", "bull:jobs:m"]);
+    cluster.ctl_ok(&["region", "split", "--raw", "bull:jobs:m"]);
     let has_bullmq =
         crate::within_limit(async { Ok::<_, String>(JobQueue::Bullmq.is_installed().await) });
     let mut jobs =

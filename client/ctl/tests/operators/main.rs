@@ -37,6 +37,10 @@ struct World {
     /// Number of times the operator was polled. It advances one step per poll.
     looks: u32,
     ending: Ending,
+    /// Whether the cluster's version has no pins.
+    lacks_pins: bool,
+    /// The reason with which a scatter ends.
+    scatter_failure: &'static str,
     /// Number of polls after which the leader forgets the operator, as after a failover.
     forgets_after: Option<u32>,
     /// Number of overviews that the leader has returned.
@@ -185,6 +189,7 @@ impl Placement for Member {
         request: Request<placement::AddOperatorRequest>,
     ) -> Result<Response<placement::AddOperatorResponse>, Status> {
         let mut world = self.lead()?;
+        let is_pinned = request.get_ref().pin;
         world.orders.push(request.into_inner());
         let refusal = world.refusal.take();
         Ok(Response::new(placement::AddOperatorResponse {
@@ -192,6 +197,7 @@ impl Placement for Member {
             operator: refusal
                 .is_none()
                 .then(|| operator(world.looks, world.ending)),
+            is_pinned: is_pinned && !world.lacks_pins,
         }))
     }
 
@@ -333,6 +339,7 @@ impl Placement for Member {
             moving: 1,
             blocked_by: Vec::new(),
             known_for_ms: if forgotten { 0 } else { 3_600_000 },
+            failure: world.scatter_failure.to_owned(),
         }))
     }
 

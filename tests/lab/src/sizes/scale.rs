@@ -30,7 +30,7 @@ pub(super) async fn run(ctl: &Path, report: &mut Report) -> Outcome {
     for (at, regions) in REGIONS.into_iter().enumerate() {
         let mut cluster = start(ctl, 1, 1, &["--memory=2GiB"])?;
         for keys in Vec::from_iter((1..regions).map(|it| key(it * REGION_KEYS))).chunks(64) {
-            cluster.json(&format!("region split --wait {}", keys.join(" ")));
+            cluster.json(&format!("region split --raw --wait {}", keys.join(" ")));
         }
         // Filling a memtable flushes the states of all regions.
         let client =
