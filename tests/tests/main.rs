@@ -25,6 +25,7 @@ mod offline;
 mod order;
 mod portable;
 mod redis_limits;
+mod regions;
 mod security;
 mod space;
 mod unreachable;
