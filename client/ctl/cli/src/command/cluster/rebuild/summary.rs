@@ -69,6 +69,7 @@ fn losses(plan: &Plan) -> Vec<String> {
     let mut losses = vec![
         format!("changes of users, settings, stores and holds that had not reached {}, normally those of the last second", plan.source),
         "running operators, the history of the scheduler and the dashboard, and the members' audit logs".to_owned(),
+        "pins: repeat manual splits and moves within split_merge_interval_ms, during which nothing is merged".to_owned(),
     ];
     for id in &plan.absent_stores {
         losses.push(if plan.state.has_left(*id) {
