@@ -9,12 +9,12 @@ use tinykv_lsm::WriteBatch;
 use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, SupportEpoch};
 use tinykv_wal::Batch;
 
+use crate::confirmed_reads::ReplicaProgress;
 use crate::effects::{
     ChecksumRequest, DestroyRequest, DroppedMessage, Effects, EntryFetch, LeaseCell, LogWrite,
     ObservedEntry, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
 };
 use crate::event::{LocalMessage, PeerMessage};
-use crate::follower_reads::ReplicaProgress;
 use crate::machine::ReadError;
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::StoreId;

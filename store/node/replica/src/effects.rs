@@ -10,8 +10,8 @@ use tinykv_raft::{
 };
 use tinykv_wal::Batch;
 
+use crate::confirmed_reads::ReplicaProgress;
 use crate::event::{LocalMessage, PeerMessage};
-use crate::follower_reads::ReplicaProgress;
 use crate::machine::{KeyRange, Observation, ReadError, Write};
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};

@@ -158,11 +158,11 @@ mod split;
 
 mod balance;
 mod config;
+mod confirmed_reads;
 mod effect;
 mod effects;
 mod event;
 mod event_routing;
-mod follower_reads;
 mod lsm_reader;
 mod machine;
 mod peer_digest;
@@ -186,6 +186,9 @@ pub use balance::{home_shard, plan_moves};
 pub use codec::{Decoder, Encoder, FormatError};
 pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;
+pub use confirmed_reads::{
+    Arrival, Freshness, NotFresh, QuestionId, Questions, ReadMessage, ReadState, ReplicaProgress,
+};
 pub use effect::Effect;
 pub use effects::{
     ChecksumRequest, DestroyRequest, DropReason, DroppedMessage, Effects, EntryFetch, LeaseCell,
@@ -196,9 +199,6 @@ pub use event::{
     AdminAction, AdminRequest, BirthParams, Event, HibernationMessage, InstallError, LocalBody,
     LocalMessage, MergeMessage, MergeRequest, PeerBody, PeerMessage, Proposal, ReadRequest,
     ReceivedSnapshot, SourceStopped,
-};
-pub use follower_reads::{
-    Arrival, Freshness, NotFresh, QuestionId, Questions, ReadMessage, ReadState, ReplicaProgress,
 };
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
 pub use machine::{

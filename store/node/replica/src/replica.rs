@@ -35,8 +35,8 @@ use tinykv_raft::{
 };
 
 use crate::apply::Overlay;
+use crate::confirmed_reads::ReplicaProgress;
 use crate::effects::{LeaseCell, SnapshotHandle};
-use crate::follower_reads::ReplicaProgress;
 use crate::machine::StateMachine;
 use crate::record::SplitPoint;
 use crate::region::{Peer, Region, RegionEpoch, RegionState};

@@ -7,9 +7,9 @@ use tinykv_wal::Record;
 
 use super::Replica;
 use super::life::LifecycleState;
+use crate::confirmed_reads::ReplicaProgress;
 use crate::effects::{EntryFetch, LeaseCell, RegionChange};
 use crate::event::{HibernationMessage, PeerBody};
-use crate::follower_reads::ReplicaProgress;
 use crate::machine::StateMachine;
 use crate::outcome::{Answer, Outcome, ReadGrant};
 use crate::run::{AwaitedRecord, PersistWaiter, Run};

@@ -1,7 +1,7 @@
 //! Asks and answers the questions for reads at followers, on the calling thread.
 //!
 //! A shard runs only if a follower has to learn a commit index, or a leader has to wake.
-//! `store/node/replica/src/follower_reads.rs` has the rules.
+//! `store/node/replica/src/confirmed_reads.rs` has the rules.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

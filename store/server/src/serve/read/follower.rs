@@ -1,4 +1,4 @@
-//! Reads at followers (C8, C9). `store/node/replica/src/follower_reads.rs` states the invariant.
+//! Reads at followers (C8, C9). `store/node/replica/src/confirmed_reads.rs` states the invariant.
 //!
 //! A follower never waits for a lock and never writes. It leaves such reads to the leader, and also those
 //! for which it gets no commit index, or does not apply it soon.
