@@ -98,7 +98,8 @@ impl<R> Effects<R> {
 
         // Revoke leases before sending any message that may end them (C2).
         execute_each(self.lease_revocations.drain(..), Effect::RevokeLease, shell)?;
-        // Publish commits before any replica can show their entries (C8).
+        // Publish terms before their votes leave, and commits before any replica can show their entries
+        // (C1, C8).
         execute_each(self.progress.iter().copied(), Effect::PublishCommit, shell)?;
         // A store that learns of a child may write to it immediately.
         execute_each(regions, |region| Effect::Route(region.id), shell)?;

@@ -22,7 +22,7 @@ use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 pub struct Effects<R> {
     /// Lease cells to clear.
     pub lease_revocations: Vec<GroupId>,
-    /// The replicas whose progress has changed, for reads at followers.
+    /// The replicas whose progress has changed, for confirmed reads.
     pub progress: Vec<ReplicaProgress>,
     /// Messages that were not processed, to be counted by reason.
     pub dropped: Vec<DroppedMessage>,

@@ -187,7 +187,8 @@ pub use codec::{Decoder, Encoder, FormatError};
 pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;
 pub use confirmed_reads::{
-    Arrival, Freshness, NotFresh, QuestionId, Questions, ReadMessage, ReadState, ReplicaProgress,
+    Arrival, Evidence, Freshness, LeaderState, NotFresh, PeerState, QuestionId, Questions,
+    ReadMessage, ReadState, ReadStep, ReplicaAnswer, ReplicaProgress, WaitingRead, WakeReason,
 };
 pub use effect::Effect;
 pub use effects::{

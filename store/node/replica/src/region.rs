@@ -199,6 +199,12 @@ impl Region {
         self.peers.iter().any(|peer| peer.role.is_joint())
     }
 
+    /// Returns whether `peer` is the only one that votes, so that no other can be elected.
+    pub fn is_sole_voter(&self, peer: PeerId) -> bool {
+        let mut voters = self.peers.iter().filter(|it| it.role.votes());
+        voters.next().is_some_and(|it| it.id == peer) && voters.next().is_none()
+    }
+
     /// Returns the Raft configuration that corresponds to the region's peers.
     pub fn configuration(&self) -> Configuration {
         let mut configuration = Configuration::default();

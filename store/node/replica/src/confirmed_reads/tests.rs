@@ -1,7 +1,10 @@
+mod scripts;
+
 use super::*;
-use crate::region::StoreId;
+use crate::region::{Peer, RegionEpoch};
 
 const BOOT: u64 = 3;
+const LEADER: StoreId = StoreId(2);
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -18,9 +21,12 @@ fn applied(commit: EntryId) -> ReplicaProgress {
     ReplicaProgress {
         term: commit.term,
         group: GroupId(1),
+        peer: PeerId(1),
         commit,
         applied: commit.index,
         version: Some(1),
+        conf_ver: 1,
+        leads: false,
     }
 }
 
@@ -32,9 +38,29 @@ fn question(number: u64, sent_at: Duration) -> QuestionId {
     }
 }
 
-/// Returns a replica that has applied entry 10 of term 1.
+/// Passes the leader's answer to a follower. Returns whether its commit is news.
+fn answer(state: &mut ReadState, question: QuestionId, commit: EntryId, now: Duration) -> bool {
+    let leader = PeerState {
+        peer: PeerId(LEADER.0),
+        term: commit.term,
+        leader: Some(LeaderState {
+            commit,
+            conf_ver: 1,
+        }),
+    };
+    let news = state.on_answer(LEADER, question, ReplicaAnswer::State(leader), now);
+    news == Some(commit)
+}
+
+/// Returns a follower among three voters, which has applied entry 10 of term 1.
 fn replica() -> ReadState {
+    let region = Region {
+        epoch: RegionEpoch::FIRST,
+        peers: Vec::from([1, 2, 3].map(|id| Peer::voter(PeerId(id), StoreId(id)))),
+        ..Region::default()
+    };
     let mut state = ReadState::default();
+    state.on_view(Some(&Arc::new(region)), Some(PeerId(LEADER.0)));
     state.on_applied(applied(entry(1, 10)));
     state
 }
@@ -46,14 +72,14 @@ fn obstacle(state: &ReadState, arrival: u64, now: Duration) -> Option<NotFresh> 
 #[test]
 fn a_read_needs_a_later_question_whose_answer_is_applied() {
     let mut state = replica();
-    assert!(!state.on_answer(question(4, ms(0)), entry(1, 10), ms(1)));
+    assert!(!answer(&mut state, question(4, ms(0)), entry(1, 10), ms(1)));
     assert_eq!(obstacle(&state, 4, ms(1)), None);
     assert_eq!(obstacle(&state, 5, ms(1)), Some(NotFresh::Unanswered));
-    assert!(state.on_answer(question(5, ms(1)), entry(1, 12), ms(2)));
+    assert!(answer(&mut state, question(5, ms(1)), entry(1, 12), ms(2)));
     state.on_commit(applied(entry(1, 12)));
     assert_eq!(obstacle(&state, 5, ms(2)), Some(NotFresh::Unapplied));
     assert!(state.on_applied(applied(entry(1, 12))));
-    state.on_answer(question(4, ms(0)), entry(1, 10), ms(3));
+    answer(&mut state, question(4, ms(0)), entry(1, 10), ms(3));
     assert_eq!(obstacle(&state, 5, ms(3)), None);
 }
 
@@ -61,7 +87,12 @@ fn a_read_needs_a_later_question_whose_answer_is_applied() {
 fn a_follower_that_trails_serves_older_reads_until_it_lags() {
     let mut state = replica();
     for number in 1..=3 {
-        state.on_answer(question(number, ms(0)), entry(1, 10 + number), ms(0));
+        answer(
+            &mut state,
+            question(number, ms(0)),
+            entry(1, 10 + number),
+            ms(0),
+        );
     }
     state.on_applied(applied(entry(1, 11)));
     assert_eq!(obstacle(&state, 1, ms(1)), None);
@@ -73,11 +104,11 @@ fn a_follower_that_trails_serves_older_reads_until_it_lags() {
 }
 
 #[test]
-fn a_refusal_fails_only_the_reads_of_its_question() {
+fn a_refusal_fails_reads_only_for_a_moment() {
     let mut state = replica();
-    state.on_refusal(question(4, ms(0)));
+    state.on_answer(LEADER, question(4, ms(0)), ReplicaAnswer::Refusal, ms(1));
     assert_eq!(obstacle(&state, 4, ms(1)), Some(NotFresh::Unavailable));
-    assert_eq!(obstacle(&state, 5, ms(1)), Some(NotFresh::Unanswered));
+    assert_eq!(obstacle(&state, 5, ms(101)), Some(NotFresh::Unanswered));
 }
 
 #[test]
@@ -115,7 +146,7 @@ fn a_snapshot_is_void_after_a_split_a_stop_or_an_election() {
 fn an_answer_is_void_in_a_later_term() {
     let mut state = replica();
     assert!(!state.is_visible_everywhere());
-    state.on_answer(question(4, ms(0)), entry(1, 10), ms(1));
+    answer(&mut state, question(4, ms(0)), entry(1, 10), ms(1));
     assert!(state.is_visible_everywhere());
     state.on_commit(applied(entry(2, 11)));
     assert!(!state.is_visible_everywhere());
@@ -127,18 +158,25 @@ fn a_leader_waits_for_its_commit_index_only_in_a_term_with_questions() {
     let mut state = replica();
     state.on_commit(applied(entry(1, 11)));
     assert_eq!(state.leader_barrier(), None);
-    assert_eq!(state.answer(), entry(1, 11));
+    assert_eq!(state.answer_in_lease(), ReplicaAnswer::Lease(entry(1, 11)));
     assert_eq!(state.leader_barrier(), Some(LogIndex(11)));
+    assert!(!state.poll_applied(LogIndex(11)));
     assert!(state.on_applied(applied(entry(1, 11))));
     assert_eq!(state.leader_barrier(), None);
-    state.on_commit(applied(entry(2, 12)));
+    state.on_commit(ReplicaProgress {
+        leads: true,
+        ..applied(entry(2, 12))
+    });
     assert_eq!(state.leader_barrier(), None);
+    // A follower that trusts no lease can be ahead just the same.
+    state.answer_with_state();
+    assert_eq!(state.leader_barrier(), Some(LogIndex(12)));
 }
 
 #[test]
 fn staleness_counts_from_the_question_and_allows_for_drift() {
     let mut state = replica();
-    state.on_answer(question(0, ms(100)), entry(1, 10), ms(700));
+    answer(&mut state, question(0, ms(100)), entry(1, 10), ms(700));
     let serves = |now| state.check(Freshness::Within(ms(1_000)), ms(now)).is_ok();
     assert_eq!([899, 900].map(serves), [true, false]);
     assert!(
@@ -149,39 +187,41 @@ fn staleness_counts_from_the_question_and_allows_for_drift() {
 }
 
 #[test]
-fn questions_repeat_for_the_lowest_bound_until_the_reads_stop() {
-    let mut state = replica();
+fn a_region_is_refreshed_until_its_stale_reads_stop() {
+    let (mut state, mut questions) = (replica(), Questions::default());
     assert!(state.on_stale_read(ms(300), ms(1_000)));
     assert!(!state.on_stale_read(ms(9_000), ms(1_000)));
-    let polls = [1_000, 1_050, 1_100, 11_000].map(|now| state.poll_refresh(ms(now)));
-    assert_eq!(polls, [Some(true), Some(false), Some(true), None]);
+    let polls = [1_000, 10_999, 11_000].map(|now| state.poll_refresh(&mut questions, ms(now)));
+    assert_eq!(polls, [true, true, false]);
     assert!(state.on_stale_read(ms(300), ms(12_000)));
 }
 
 #[test]
-fn reads_share_a_question_that_follows_their_arrival() {
-    let (mut questions, store) = (Questions::default(), StoreId(2));
+fn the_reads_of_all_regions_share_a_question() {
+    let (mut questions, evidence) = (Questions::default(), Evidence::Terms);
     let asks = |id, groups: &[u64]| {
         let groups = groups.iter().copied().map(GroupId).collect();
-        [(store, ReadMessage::Question { id, groups })]
+        let question = ReadMessage::Question {
+            id,
+            evidence,
+            groups,
+        };
+        [(LEADER, question)]
     };
-    let early = questions.arrival();
-    for group in [8, 7, 8] {
-        questions.queue(store, GroupId(group), early);
-    }
-    assert_eq!(
-        questions.take(BOOT, ms(0)),
-        asks(question(0, ms(0)), &[7, 8])
-    );
-    questions.queue(store, GroupId(7), early);
-    questions.queue(store, GroupId(8), questions.arrival());
-    assert_eq!(questions.take(BOOT, ms(1)), []);
-    assert!(questions.on_answer(store, question(0, ms(0)), BOOT));
-    assert_eq!(questions.take(BOOT, ms(1)), asks(question(1, ms(1)), &[8]));
+    let senders = [8, 7, 8].map(|group| questions.queue(LEADER, GroupId(group), ms(0)));
+    assert_eq!(senders, [true, false, false]);
+    let first = question(0, ms(0));
+    assert_eq!(questions.take(BOOT, evidence, ms(0)), asks(first, &[7, 8]));
+    assert!(!questions.queue(LEADER, GroupId(8), ms(1)));
+    assert_eq!(questions.take(BOOT, evidence, ms(1)), []);
+    assert!(questions.on_answer(LEADER, first, BOOT, ms(1)));
+    let second = question(1, ms(1));
+    assert_eq!(questions.take(BOOT, evidence, ms(1)), asks(second, &[8]));
 
     // A lost question does not block the next one.
-    questions.queue(store, GroupId(9), early);
-    assert_eq!(questions.take(BOOT, ms(9)), asks(question(2, ms(9)), &[9]));
-    assert!(!questions.on_answer(store, question(1, ms(1)), BOOT + 1));
-    assert!(!questions.on_answer(store, question(3, ms(9)), BOOT));
+    assert!(questions.queue(LEADER, GroupId(9), ms(9)));
+    let third = question(2, ms(9));
+    assert_eq!(questions.take(BOOT, evidence, ms(9)), asks(third, &[9]));
+    assert!(!questions.on_answer(LEADER, second, BOOT + 1, ms(9)));
+    assert!(!questions.on_answer(LEADER, question(3, ms(9)), BOOT, ms(9)));
 }

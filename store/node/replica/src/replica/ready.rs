@@ -88,10 +88,16 @@ impl<S: StateMachine> Replica<S> {
         let is_active = matches!(self.lifecycle, LifecycleState::Active);
         let progress = ReplicaProgress {
             group: self.group,
+            peer: self.peer.id,
             term: self.raft.term(),
             commit: self.raft.last_committed(),
             applied: self.applied.index,
             version: is_active.then_some(self.region.epoch.version),
+            conf_ver: self.region.epoch.conf_ver,
+            leads: is_active
+                && self.is_established_leader()
+                && (!self.is_frozen() || planted(Mutant::FrozenRegionConfirms))
+                && self.raft.configuration().is_voter(self.peer.id),
         };
         (std::mem::replace(&mut self.progress, progress) != progress).then_some(progress)
     }
@@ -261,14 +267,18 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Returns whether this peer leads, has applied an entry of its term, and is not handing over.
+    fn is_established_leader(&self) -> bool {
+        self.is_leader()
+            && self.lifecycle.may_serve()
+            && (self.transfer.is_none() || planted(Mutant::LeaseKeptInTransfer))
+            && (self.applied.term == self.raft.term() || planted(Mutant::LeaseBeforeOwnEntry))
+    }
+
     /// Publishes the current lease to readers. There is no lease from the moment a transfer is
     /// requested until it ends.
     pub(super) fn publish_lease(&mut self, run: &mut Run<'_, S::Reply>) {
-        let may_serve = self.is_leader()
-            && self.lifecycle.may_serve()
-            && (self.transfer.is_none() || planted(Mutant::LeaseKeptInTransfer))
-            && !self.is_frozen()
-            && (self.applied.term == self.raft.term() || planted(Mutant::LeaseBeforeOwnEntry));
+        let may_serve = self.is_established_leader() && !self.is_frozen();
         let lease = if may_serve { self.raft.lease() } else { None };
         let limit = self.lease_limit();
         let cell = lease.and_then(|lease| {
