@@ -337,6 +337,20 @@ impl Store {
             Effect::WantSupport(stores) => self.liveness.want_support(0, stores),
             Effect::ListCommits(commits) => self.liveness.list_commits(commits),
             Effect::Withdraw(epoch) => self.liveness.withdraw_support(epoch, self.clock(now)),
+            Effect::PublishApplied(progress) if progress.leads => {
+                let (peer, state) = &self.regions[&progress.group];
+                let epoch = state.region.epoch;
+                assert_eq!(
+                    (progress.peer, progress.version, progress.conf_ver),
+                    (*peer, Some(epoch.version), epoch.conf_ver),
+                    "a leader answers for its published region"
+                );
+                assert_eq!(progress.commit.term, progress.term, "{progress:?}");
+                assert!(
+                    state.merges.freeze().is_none(),
+                    "a frozen region confirms reads: {progress:?}"
+                );
+            }
             Effect::PublishCommit(_)
             | Effect::PublishApplied(_)
             | Effect::Route(_)
