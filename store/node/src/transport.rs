@@ -3,8 +3,8 @@
 //! A process has one *lane* to another for each of its shards, up to eight. A group's id
 //! selects its lane, so its messages stay in order. A lane is a stream of frames, and a frame carries
 //! messages of many groups under one checksum. Heartbeats between the processes (`watch`) travel on
-//! one more lane, the *control lane*, and so do the messages that overtake a lane's `backlog`, and the
-//! questions for `reads` at followers. Snapshots use separate gRPC streams (`snapshot`).
+//! one more lane, the *control lane*, and so do the messages that overtake a lane's `backlog`. The
+//! questions that confirm `reads` have a lane too. Snapshots use separate gRPC streams (`snapshot`).
 //!
 //! A lane is normally a *direct* TCP or TLS connection to the other process's port (`frames`). The
 //! sending thread writes to the socket (`outgoing`), and the receiving shard reads it (`incoming`), so
@@ -94,6 +94,12 @@ const LANE_LIMITS: [(usize, usize); 2] = [(8, 12), (64, 100)];
 
 /// The number of the control lane, which never carries entries.
 const CONTROL_LANE: u8 = u8::MAX;
+
+/// The number of the lane for the questions and answers of reads.
+const READ_LANE: u8 = u8::MAX - 1;
+
+/// The read lane only saves time, so it is used only if the lanes of this many processes fit the descriptors.
+const READ_LANE_PROCESSES_MIN: usize = 100;
 
 /// Maximum number of lanes that one call of [`Transport::send`] fills before it flushes them.
 const OPEN_LANES_MAX: usize = 16;
@@ -214,6 +220,8 @@ struct Shared {
     stop: CancellationToken,
     /// The number of lanes to each store.
     lanes: usize,
+    /// Whether the descriptors suffice for a read lane to each store.
+    has_read_lane: bool,
     /// The limit of each lane's queue.
     queue_bytes_max: usize,
     queues: Mutex<BTreeMap<(StoreId, u8), Arc<PeerQueue>>>,
@@ -254,6 +262,11 @@ fn lane_count(shards: usize, peers: usize) -> usize {
     shards.min(limits.into_iter().fold(1, usize::max))
 }
 
+/// Returns whether `peers` connections leave room for a read lane, beside `lanes` and the control lane.
+fn fits_read_lane(lanes: usize, peers: usize) -> bool {
+    peers / (lanes + 2) >= READ_LANE_PROCESSES_MIN
+}
+
 impl Transport {
     pub(crate) fn new(parts: TransportParts) -> Transport {
         let TransportParts {
@@ -270,6 +283,8 @@ impl Transport {
         } = parts;
         // A boot id must increase with each start, and the start number does.
         let boot = identity.start_number;
+        let peers = descriptors::shares().peers;
+        let lanes = lane_count(shards, peers);
         Transport {
             shared: Arc::new(Shared {
                 identity,
@@ -281,7 +296,8 @@ impl Transport {
                 roster: StoreRegistry::default(),
                 tasks,
                 stop: CancellationToken::new(),
-                lanes: lane_count(shards, descriptors::shares().peers),
+                lanes,
+                has_read_lane: fits_read_lane(lanes, peers),
                 queue_bytes_max,
                 queues: Mutex::default(),
                 metrics,

@@ -24,7 +24,7 @@ const TURN_BYTES_MAX: usize = 4 << 20;
 const ALIVE_INTERVAL: Duration = Duration::from_millis(600);
 
 /// Silence after which a connection is closed. A live sender pings every second.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A direct connection whose hello was admitted.
 pub(crate) struct IncomingConnection {

@@ -94,7 +94,7 @@ impl QueueState {
 pub(super) struct SendBatch {
     /// Heartbeats of this process.
     pub(super) heartbeats: Vec<Heartbeat>,
-    /// Questions and answers for reads at followers.
+    /// Questions and answers that confirm reads.
     pub(super) reads: Vec<ReadMessage>,
     /// The messages for one frame, possibly none.
     pub(super) messages: Vec<PeerMessage>,

@@ -23,7 +23,7 @@ use super::refusal::Rejection;
 use super::roster::{AdmittedStore, HelloOutcome, destination_of};
 use super::snapshot::SnapshotReceiver;
 use super::socket::Socket;
-use super::{GRPC_BYTES_MAX, Transport, codec, version};
+use super::{GRPC_BYTES_MAX, READ_LANE, Transport, codec, version};
 
 /// Maximum size of the hello of a direct connection, in bytes.
 const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -93,7 +93,8 @@ impl PeerService {
         .await
     }
 
-    /// Answers the hello of a direct connection, and passes the connection to the shard of its lane.
+    /// Answers the hello of a direct connection, and passes the connection to the shard of its lane, or to
+    /// a task if it is the read lane.
     async fn accept(
         &self,
         DirectConnection {
@@ -109,6 +110,10 @@ impl PeerService {
             Ok((lane, guest)) => {
                 stream.write_u8(frames::ACCEPTED).await?;
                 stream.flush().await?;
+                if lane == READ_LANE {
+                    self.transport.listen_for_reads(stream, guest, slot);
+                    return Ok(());
+                }
                 shared.sink.listen(
                     lane,
                     IncomingConnection::new(

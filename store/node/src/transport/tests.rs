@@ -19,8 +19,10 @@ use tinykv_process::process::Stop;
 use tinykv_process::server::Listener;
 use tinykv_process::spawn::{FatalHandler, Threads};
 use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
-use tinykv_raft::{GroupId, LogIndex, PeerId};
-use tinykv_replica::{Peer, PeerBody, RegionEpoch};
+use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
+use tinykv_replica::{
+    Evidence, LeaderState, Peer, PeerBody, PeerState, QuestionId, RegionEpoch, ReplicaAnswer,
+};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -443,4 +445,54 @@ fn each_shard_has_a_lane_while_the_descriptors_suffice() {
     assert_eq!(lanes(115), [1, 8, 8]);
     assert_eq!(lanes(2_000), [1, 16, 20]);
     assert_eq!(lanes(100_000), [1, 16, 64]);
+}
+
+#[test]
+fn reads_have_a_lane_only_if_descriptors_are_plentiful() {
+    assert!(!super::fits_read_lane(1, 115));
+    assert!(super::fits_read_lane(1, 499));
+    assert!(super::fits_read_lane(64, 8_000));
+}
+
+#[test]
+fn every_question_and_answer_survives_its_encoding() {
+    let id = QuestionId {
+        boot: 3,
+        number: 9,
+        sent_at: Duration::from_nanos(77),
+    };
+    let commit = EntryId {
+        term: Term(5),
+        index: LogIndex(12),
+    };
+    let state = |leader| {
+        ReplicaAnswer::State(PeerState {
+            peer: PeerId(2),
+            term: Term(5),
+            leader,
+        })
+    };
+    let leader = LeaderState {
+        commit,
+        conf_ver: 4,
+    };
+    let answers = [
+        state(Some(leader)),
+        state(None),
+        ReplicaAnswer::Lease(commit),
+        ReplicaAnswer::Refusal,
+    ];
+    let replicas = (1..).map(GroupId).zip(answers).collect();
+    let questions = [Evidence::Terms, Evidence::Lease].map(|evidence| ReadMessage::Question {
+        id,
+        evidence,
+        groups: vec![GroupId(1), GroupId(7)],
+    });
+    for message in questions
+        .into_iter()
+        .chain([ReadMessage::Answer { id, replicas }])
+    {
+        let encoded = read_message_to_proto(message.clone());
+        assert_eq!(read_message_from_proto(encoded), message);
+    }
 }

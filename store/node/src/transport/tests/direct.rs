@@ -138,7 +138,15 @@ async fn a_bad_hello_or_frame_ends_the_connection_with_its_reason() {
     });
     flipped[20] ^= 1;
     let cut_short = frame(&|out| frames::put_frame(out, |out| out.put_slice(&[codec::FORMAT, 1])));
+    let for_reads = frame(&|out| frames::put_hello(out, READ_LANE, &hello));
     let cases = [
+        (for_reads.clone(), flipped.clone(), "checksum"),
+        (
+            for_reads.clone(),
+            vec![0xff; frames::HEADER_BYTES],
+            "too_large",
+        ),
+        (for_reads, good.clone(), "out_of_order"),
         (foreign, Vec::new(), "other_cluster"),
         (old, Vec::new(), "version"),
         (frame(&frames::put_ping), Vec::new(), "out_of_order"),
