@@ -242,7 +242,7 @@ impl<S: StateMachine> NodeHandle<S> {
         self.send_request(target.group, request).await
     }
 
-    /// Sends the questions of [`Directory::queue_question`] that are due. It never blocks.
+    /// Sends the questions that [`Directory::confirm`] has queued, if they are due. It never blocks.
     pub fn send_questions(&self) {
         self.inner.transport.send_questions(&self.inner.directory);
     }

@@ -37,7 +37,7 @@ pub struct NodeMetrics {
     pub(crate) relayed: Counter,
     /// Campaigns of local replicas whose leader was missing.
     pub(crate) elections: Counter,
-    /// Questions that were sent for reads at followers.
+    /// Questions that were sent to confirm reads.
     pub(crate) read_questions: Counter,
 }
 

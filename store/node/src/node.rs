@@ -264,7 +264,7 @@ impl<S: StateMachine> SharedState<S> {
             .expect("a node runs in an established directory");
         let env = Arc::clone(parts.dir.env());
         let throttle = Arc::new(Throttle::new(parts.options.log_queue_bytes_max));
-        let directory = Arc::new(Directory::new::<S>());
+        let directory = Arc::new(Directory::new::<S>().with_lease_reads(parts.options.lease_reads));
         let shards = Arc::new(Shards::new(
             inboxes,
             Arc::clone(&throttle),
@@ -366,7 +366,6 @@ impl<S: StateMachine> SharedState<S> {
                 engine: engine.clone(),
                 env: Arc::clone(&self.env),
                 tick,
-                lease_reads: parts.options.lease_reads,
                 directory: Arc::clone(&self.directory),
                 hooks: Arc::clone(&parts.hooks),
                 transport: self.transport.clone(),

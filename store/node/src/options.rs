@@ -32,8 +32,8 @@ pub struct NodeOptions {
     /// Maximum time that [`crate::node::Node::shutdown`] waits for leadership transfers. Default: 3
     /// s.
     pub evict_time_max: Duration,
-    /// Whether leaders serve reads under their lease. Otherwise a quorum confirms each read.
-    /// Default: `true`.
+    /// Whether leaders serve reads under their lease, which trusts the clock. Otherwise a majority
+    /// confirms each read. Default: `false`.
     pub lease_reads: bool,
 }
 
@@ -52,7 +52,7 @@ impl Default for NodeOptions {
             disk_reserve_bytes: DISK_RESERVE_BYTES,
             snapshot_bytes_per_second: 400 << 20,
             evict_time_max: Duration::from_secs(3),
-            lease_reads: true,
+            lease_reads: false,
         }
     }
 }

@@ -61,7 +61,7 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
     );
     registry.register(
         "tinykv_peer_read_questions",
-        "Questions for commit indexes that were sent for reads at followers",
+        "Questions that were sent to other processes to confirm reads",
         metrics.read_questions.clone(),
     );
     registry.register(

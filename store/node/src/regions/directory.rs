@@ -5,6 +5,7 @@
 
 mod questions;
 mod subsets;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasherDefault;
@@ -16,11 +17,12 @@ use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::memory::region_bytes;
 use tinykv_raft::{GroupHasher, GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
-    LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StateMachine,
-    StoreId, SupportRenewal, Supporters,
+    Evidence, LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress,
+    StateMachine, StoreId, SupportRenewal, Supporters,
 };
 use tokio::sync::watch;
 
@@ -30,6 +32,8 @@ use super::timeline::Timeline;
 use super::traffic::{ActiveRegions, Traffic};
 use questions::SharedQuestions;
 use subsets::Subsets;
+
+pub use waiting::{ANSWER_TIME_MAX, ReadShell};
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +128,8 @@ pub struct Directory {
     active: Arc<ActiveRegions>,
     changes: watch::Sender<()>,
     timeline: Timeline,
+    /// The evidence on which this node serves reads.
+    evidence: Evidence,
     questions: SharedQuestions,
     /// The newest epoch of each store that has supported this one, and the expiry of its promises.
     promises: Mutex<BTreeMap<StoreId, (SupportEpoch, Arc<Expiry>)>>,
@@ -136,6 +142,18 @@ impl Directory {
             upkeep_test: Some(S::needs_upkeep),
             ..Directory::default()
         }
+    }
+
+    /// Sets whether reads trust leases, as [`crate::options::NodeOptions::lease_reads`] describes. By
+    /// default they do not.
+    #[must_use]
+    pub fn with_lease_reads(self, is_on: bool) -> Directory {
+        let evidence = if is_on {
+            Evidence::Lease
+        } else {
+            Evidence::Terms
+        };
+        Directory { evidence, ..self }
     }
 
     /// Returns the groups' recent events.
@@ -248,8 +266,8 @@ impl Directory {
         }
     }
 
-    /// Grants or extends a lease for the region as it is published here. Returns whether reads were
-    /// served under the lease since its last extension.
+    /// Grants or extends a lease for the region as it is published here, unless this node must
+    /// not trust it. Returns whether reads were served under the lease since its last extension.
     pub fn grant_lease(&self, lease: &Granted) -> bool {
         let Some(entry) = self.group(lease.group) else {
             return false;
@@ -263,6 +281,17 @@ impl Directory {
             "group {}: a lease of another epoch than the published region's",
             lease.group
         );
+        // No other peer can be elected without a sole voter, however wrong its clock is.
+        let is_trusted = self.evidence == Evidence::Lease
+            || state.region.is_sole_voter(view.peer)
+            || planted(Mutant::LeaseTrusted);
+        if !is_trusted {
+            // The region may just have gained its second voter.
+            if entry.lease.is_granted() {
+                entry.lease.publish(None);
+            }
+            return false;
+        }
         let is_same = |it: &Lease| {
             let supporters = it.support.as_ref().map(|it| &it.supporters);
             (it.term, it.peer, it.region.epoch) == (lease.term, view.peer, lease.epoch)
@@ -348,7 +377,7 @@ impl Directory {
         let mut subsets = self.subsets.lock();
         let start = |view: &RegionView| view.state.as_ref().map(|s| s.region.start.clone());
         self.classify(&mut subsets, group, Some(&view));
-        let new_start = start(&view);
+        let (new_start, region, leader) = (start(&view), view.region.clone(), view.leader);
         subsets.memory_bytes += view.memory_bytes();
         let (entry, old_start) = match self.group(group) {
             Some(entry) => {
@@ -360,7 +389,7 @@ impl Directory {
                 let entry = Arc::new(RegionEntry {
                     group,
                     lease: LeaseCell::new(),
-                    reads: ReadCell::default(),
+                    reads: ReadCell::new(self.evidence),
                     traffic: Traffic::new(group, &self.active),
                     view: ArcSwap::from_pointee(view),
                 });
@@ -368,6 +397,9 @@ impl Directory {
                 (entry, None)
             }
         };
+        if entry.reads.update(|it| it.on_view(region.as_ref(), leader)) {
+            entry.reads.wake_readers();
+        }
         // Inserting a key again would first remove it, and a reader could miss the region.
         if new_start != old_start {
             if let Some(start) = new_start {
@@ -393,6 +425,7 @@ impl Directory {
         entry.reads.update(|it| {
             it.on_commit(ReplicaProgress {
                 version: None,
+                leads: false,
                 ..it.progress()
             })
         });

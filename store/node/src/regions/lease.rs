@@ -1,5 +1,7 @@
 //! Lease reads, which are served on the caller's thread.
 //!
+//! A lease trusts the clock. The directory therefore accepts one only on request, or from a sole voter.
+//!
 //! The shard that owns a region publishes its leader's lease in a [`LeaseCell`]. Any thread may
 //! then serve a read with [`read_in_lease`], whose safety depends on the order of its steps. The
 //! lease covers the moment of the snapshot if it is still valid on a clock read *after* the
@@ -98,6 +100,11 @@ impl LeaseCell {
     /// Returns the current lease. This alone does not make a read safe: see [`read_in_lease`].
     pub fn load(&self) -> Option<Arc<Lease>> {
         self.current.load_full()
+    }
+
+    /// Returns whether the cell holds a lease, which may have expired.
+    pub fn is_granted(&self) -> bool {
+        self.current.load().is_some()
     }
 
     /// Moves the expiry of the current lease if `is_same` accepts it, and returns whether it did.

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tinykv_raft::LogIndex;
-use tinykv_replica::ReadState;
+use tinykv_replica::{Evidence, ReadState};
 use tokio::sync::Notify;
 
 /// A replica's [`ReadState`], and the reads that wait for it to change.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ReadCell {
     state: Mutex<ReadState>,
     /// A copy of [`ReadState::leader_barrier`], or 0, so that a lease read takes no lock.
@@ -17,7 +17,15 @@ pub struct ReadCell {
 }
 
 impl ReadCell {
-    /// Returns the index that the leader has to apply before it serves a read that arrives now.
+    pub(super) fn new(evidence: Evidence) -> ReadCell {
+        ReadCell {
+            state: Mutex::new(ReadState::new(evidence)),
+            barrier: AtomicU64::new(0),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Returns the index that the leader has to apply before it serves a lease read that arrives now.
     pub fn leader_barrier(&self) -> Option<LogIndex> {
         let index = self.barrier.load(Ordering::Acquire);
         (index > 0).then_some(LogIndex(index))
@@ -28,13 +36,13 @@ impl ReadCell {
         look(&self.state.lock())
     }
 
-    /// Waits until `is_done` holds. It is checked after each answer, and after each apply that an answer
-    /// or the barrier waits for.
-    pub async fn wait_until(&self, is_done: impl Fn(&ReadState) -> bool) {
+    /// Waits until `poll` returns a value. It is called after each answer, each change of the leader or the
+    /// region, and each apply that a read waits for.
+    pub(super) async fn wait_for<T>(&self, poll: impl Fn(&mut ReadState) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if self.with(&is_done) {
-                return;
+            if let Some(value) = self.update(&poll) {
+                return value;
             }
             changed.await;
         }

@@ -46,8 +46,6 @@ pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) engine: Engine,
     pub(crate) env: Arc<dyn Env>,
     pub(crate) tick: Duration,
-    /// See [`crate::options::NodeOptions::lease_reads`].
-    pub(crate) lease_reads: bool,
     pub(crate) directory: Arc<Directory>,
     pub(crate) hooks: Arc<dyn Hooks>,
     pub(crate) transport: Transport,
@@ -295,7 +293,7 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::Publish(change) => self.publish(&change),
             Effect::Reply(waiter, outcome) => self.waiters.answer(waiter, outcome),
             Effect::GrantLease(lease) => {
-                if self.lease_reads && self.directory.grant_lease(&lease) {
+                if self.directory.grant_lease(&lease) {
                     self.inbox().push_notice(Event::ReadInLease(lease.group));
                 }
             }

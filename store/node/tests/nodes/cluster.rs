@@ -136,10 +136,12 @@ impl Cluster {
         cluster
     }
 
-    /// Starts nodes 1 to `count` whose groups sleep when they were idle for half a second.
+    /// Starts nodes 1 to `count` whose groups sleep when they were idle for half a second. They trust no
+    /// lease.
     pub(crate) async fn start_sleepy(count: u64) -> Cluster {
         let mut cluster = Cluster::new(EngineOptions::default());
         cluster.hibernate_after_ticks = Some(10);
+        cluster.lease_reads = false;
         for store in 1..=count {
             cluster.start_node(store).await;
         }

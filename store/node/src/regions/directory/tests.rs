@@ -1,6 +1,8 @@
 //! Regions come, change, and go.
 
-use tinykv_replica::{Region, RegionEpoch};
+use std::time::Duration;
+
+use tinykv_replica::{Peer, Region, RegionEpoch};
 
 use super::*;
 
@@ -94,6 +96,39 @@ fn removing_a_peer_revokes_its_lease_and_keeps_a_newer_peer() {
     directory.apply(&gone);
     assert_eq!(found(&directory, "a"), Some(1));
     assert!(!directory.find(b"a").expect("known").view().leads);
+}
+
+#[test]
+fn a_lease_is_trusted_only_on_request_or_from_a_sole_voter() {
+    let is_trusted = |directory: &Directory, second: fn(PeerId, StoreId) -> Peer| {
+        let region = Region {
+            id: GroupId(1),
+            peers: vec![
+                Peer::voter(PeerId(10), StoreId(1)),
+                second(PeerId(20), StoreId(2)),
+            ],
+            ..Region::default()
+        };
+        let lease = Granted {
+            group: region.id,
+            term: Term(3),
+            epoch: region.epoch,
+            valid_until: Duration::from_secs(1),
+            supporters: None,
+        };
+        directory.apply(&RegionChange::Region {
+            peer: PeerId(10),
+            state: Arc::new(RegionState::new(region, true, Bytes::new())),
+        });
+        directory.grant_lease(&lease);
+        let entry = directory.group(GroupId(1)).expect("an entry");
+        entry.lease().is_granted()
+    };
+    let directory = Directory::default();
+    assert!(is_trusted(&directory, Peer::learner));
+    assert!(!is_trusted(&directory, Peer::voter));
+    let directory = Directory::default().with_lease_reads(true);
+    assert!(is_trusted(&directory, Peer::voter));
 }
 
 #[test]
