@@ -1,7 +1,7 @@
 //! Change feeds: serves pages of the journals of watched regions.
 //!
 //! A watcher pulls pages from its own cursors, so the store keeps nothing for it between reads. `follow`
-//! serves a page from the local replica, without a lease, which lets an idle region hibernate. At the
+//! serves a page from the local replica, without a confirmation, which lets an idle region hibernate. At the
 //! journal's end, a read waits on its `tail`. Reads that make a claim about the present are `confirmed`.
 //!
 //! Reads renew a journal. `upkeep` trims it and ends it, and `locks` finishes the transactions of dead

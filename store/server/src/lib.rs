@@ -23,8 +23,8 @@
 //!   setting or a read at proposal time. The effects of units carry their reads, which apply checks.
 //! * A value expires once the region's replicated time reaches its expiry, and no reader sees it
 //!   expire earlier. A reader whose own clock is ahead first advances the region's time.
-//! * A read is served from a snapshot, taken either before the lease is checked or after a
-//!   confirmed read index is applied. In both cases, epoch and range are checked after the
+//! * A read is served from a snapshot, taken either after a confirmed commit index is applied or
+//!   before a trusted lease is checked. In both cases, epoch and range are checked after the
 //!   snapshot.
 //! * A refused request was not applied and never will be. A request that may have been applied is
 //!   reported as undetermined. Nothing is proposed after the client's deadline.

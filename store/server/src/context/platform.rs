@@ -118,7 +118,7 @@ pub trait LocalNode {
     /// Requests a read index from the group's leader.
     fn read(&self, target: RequestTarget, epoch: RegionEpoch)
     -> PlatformFuture<'_, Outcome<Reply>>;
-    /// Sends the directory's queued questions to the stores of the leaders.
+    /// Sends the directory's queued questions to the other stores.
     fn send_questions(&self);
     /// Asks the group's leader for a membership change, a leadership transfer, a split or a merge.
     fn admin(

@@ -139,9 +139,8 @@ pub struct Settings {
 
     /// Whether leaders serve reads under a lease, without contacting a majority
     ///
-    /// A lease relies on the machine's clock. Use `off` if a hypervisor can pause a machine
-    /// together with its clock; each read is then confirmed by a majority first.
-    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
+    /// This saves a round trip. Use `on` only if no machine is ever paused together with its clock.
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
     pub lease_reads: Switch,
 
     /// Number of threads that run the Raft groups of regions, from 1 to 256 [default: half of the

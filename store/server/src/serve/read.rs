@@ -1,10 +1,13 @@
-//! The read path: reads are served locally under the leader's lease, or otherwise after a confirmed
-//! read index. On request, a `follower` serves them too.
+//! The read path. A leader reads once a majority has `confirmed` it, or under a lease that it may trust.
+//! If neither succeeds, it uses ReadIndex. On request, a `follower` serves reads too. A read whose result
+//! is checked later can stay `unconfirmed`.
 
 mod at_once;
 mod caller;
+mod confirmed;
 mod follower;
 mod misses;
+mod unconfirmed;
 mod work;
 
 use std::cell::RefCell;
@@ -34,9 +37,10 @@ use caller::Caller;
 use work::{TypedWork, Work};
 
 pub(crate) use at_once::NotAtOnce;
-pub(crate) use follower::ANSWER_TIME_MAX;
 pub(crate) use misses::CacheMisses;
+pub(crate) use tinykv_node::regions::directory::ANSWER_TIME_MAX;
 pub(crate) use tinykv_replica::{Arrival, Freshness};
+pub(crate) use unconfirmed::Unconfirmed;
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
 /// unless the read also waits for a lock.
@@ -127,7 +131,7 @@ impl Calls {
     ) -> Result<T, ServeError> {
         let mut work = TypedWork::new(work);
         let outcome = self
-            .try_read(target, deadline, first, &inside, &mut work)
+            .try_read(target, deadline, first, &inside, &mut work, None)
             .await;
         self.count(Kind::Read, &outcome);
         let (entry, answer) = (outcome?, work.into_answer());
@@ -135,7 +139,8 @@ impl Calls {
         Ok(answer)
     }
 
-    /// Runs `work` until it has its answer, and returns the entry of the region.
+    /// Runs `work` until it has its answer, and returns the entry of the region. With `unconfirmed`, the
+    /// first attempt may omit the confirmation, and then records its assumption there.
     async fn try_read(
         &self,
         target: &Target,
@@ -143,6 +148,7 @@ impl Calls {
         first: FirstAttempt,
         inside: &RangeCheck<'_>,
         work: &mut dyn Work,
+        mut unconfirmed: Option<&mut Unconfirmed>,
     ) -> Result<Arc<RegionEntry>, ServeError> {
         let (mut time_moves, mut waiter) = (0, Waiter::default());
         // The time to which this read has advanced the region. With a later one, further values could
@@ -158,14 +164,24 @@ impl Calls {
             let memory = self.call_memory(refused_bytes, start_by).await?;
             let (entry, followed) = self.check_local_replica(target)?;
             let time = published_state(&entry).time;
-            let granted = match &followed {
-                None => {
+            // A lease is cheaper still, and leaves nothing to confirm.
+            let early = match unconfirmed.take().filter(|_| !entry.lease().is_granted()) {
+                Some(read) => {
+                    Box::pin(self.unconfirmed_snapshot(&entry, target, deadline, inside, read))
+                        .await
+                }
+                None => None,
+            };
+            let is_unconfirmed = early.is_some();
+            let granted = match (early, &followed) {
+                (Some(granted), _) => granted,
+                (None, None) => {
                     self.leader_snapshot(&entry, target, deadline, inside)
                         .await?
                 }
-                Some(region) => {
+                (None, Some(region)) => {
                     inside(region)?;
-                    Box::pin(self.confirmed_snapshot(&entry, region, target, deadline)).await?
+                    Box::pin(self.follower_snapshot(&entry, region, target, deadline)).await?
                 }
             };
             // Only a confirmed state counts, because a new leader may not have applied a promotion yet.
@@ -184,6 +200,8 @@ impl Calls {
                 .await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
+                // An error of a state that may be stale must not reach the client.
+                Err(_) if is_unconfirmed => {}
                 Err(_) if followed.is_some() => return Err(self.redirect(target).into()),
                 Err(ViewError::TimeBehind(now)) => {
                     Box::pin(self.advance_time(target, now, deadline)).await?;
@@ -227,7 +245,7 @@ impl Calls {
             .snapshot)
     }
 
-    /// Confirms leadership by lease or read index, and returns a snapshot that may be read.
+    /// Confirms leadership by lease, questions or read index, and returns a snapshot that may be read.
     async fn leader_snapshot(
         &self,
         entry: &RegionEntry,
@@ -236,8 +254,13 @@ impl Calls {
         inside: &RangeCheck<'_>,
     ) -> Result<RegionSnapshot, ServeError> {
         let is_current = entry.reads().leader_barrier().is_none()
-            || Box::pin(self.pass_barrier(entry, deadline)).await;
+            || (entry.lease().is_granted() && Box::pin(self.pass_barrier(entry, deadline)).await);
         if is_current && let Some(granted) = self.lease_snapshot(entry, target, inside) {
+            return Ok(granted);
+        }
+        if let Some(granted) =
+            Box::pin(self.majority_snapshot(entry, target, deadline, inside)).await
+        {
             return Ok(granted);
         }
         self.read_index(target, deadline).await?;
@@ -267,7 +290,8 @@ impl Calls {
         })
     }
 
-    /// Confirms leadership with a majority, and waits until all committed entries are applied.
+    /// Confirms leadership through the shard, which wakes the region, and waits until all committed entries
+    /// are applied.
     pub(crate) async fn read_index(
         &self,
         target: &Target,
@@ -297,9 +321,6 @@ impl Calls {
         target: &Target,
         inside: &(impl Fn(&Arc<Region>) -> Result<(), RegionError> + ?Sized),
     ) -> Option<RegionSnapshot> {
-        // Read this before taking the snapshot, which may contain a lock that is cleared a moment
-        // later. A lock that is not published after the snapshot is not acknowledged yet.
-        let before = published_state(entry);
         let region = RefCell::new(None);
         let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
@@ -309,22 +330,27 @@ impl Calls {
             fits
         };
         let platform = self.shared.platform.as_ref();
-        let snapshot = || {
-            if planted(Mutant::StaleRead) {
-                platform.lsm().flushed_snapshot()
-            } else {
-                platform.lsm().snapshot()
-            }
-        };
+        // Read the state before taking the snapshot, which may contain a lock that is cleared a moment
+        // later. A lock that is not published after the snapshot is not acknowledged yet.
+        let snapshot = || (published_state(entry), self.current_snapshot());
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
-        let snapshot = snapshot.ok()?;
+        let (before, snapshot) = snapshot.ok()?;
         Some(RegionSnapshot {
             snapshot,
             region,
             is_closed: before.is_closed(),
             may_have_locks: before.cleared < published_state(entry).locked,
         })
+    }
+
+    fn current_snapshot(&self) -> Snapshot {
+        let lsm = self.shared.platform.lsm();
+        if planted(Mutant::StaleRead) {
+            lsm.flushed_snapshot()
+        } else {
+            lsm.snapshot()
+        }
     }
 
     /// Returns the result of `work`, and the bytes that it was refused.

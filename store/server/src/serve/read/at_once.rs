@@ -11,7 +11,6 @@ use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::{NotFresh, Region};
 
 use super::Freshness;
-use super::follower::followed_region;
 use crate::serve::Calls;
 use crate::serve::admission::memory::Unreserved;
 use crate::serve::call::{Call, call_guard};
@@ -40,7 +39,7 @@ impl Calls {
     /// Reads the region that contains a routing key, and records the read as a call of type `C`.
     /// The closures are those of [`Calls::read`].
     ///
-    /// Fails if this store has neither a lease nor a follower that is fresh enough, if the result is
+    /// Fails if this store has neither a lease nor a replica that is fresh enough, if the result is
     /// large, or if `work` does not succeed from memory.
     ///
     /// # Panics
@@ -57,17 +56,16 @@ impl Calls {
         let entry = self.shared.platform.directory().find_nearest(routing_key);
         let entry = entry.ok_or(NotAtOnce::Other)?;
         let (led, begun) = (self.target_if_leader(&entry), self.shared.platform.now());
-        let granted = match &led {
-            Some(_) if entry.reads().leader_barrier().is_some() => {
-                return Err(NotAtOnce::Unconfirmed);
-            }
-            Some(target) => self
-                .lease_snapshot(&entry, target, &inside)
-                .ok_or(NotAtOnce::Other)?,
+        let is_behind = entry.reads().leader_barrier().is_some();
+        let leased = (led.as_ref().filter(|_| !is_behind))
+            .and_then(|target| self.lease_snapshot(&entry, target, &inside));
+        let granted = match leased {
+            Some(granted) => granted,
+            None if is_behind && entry.lease().is_granted() => return Err(NotAtOnce::Unconfirmed),
             None => {
                 let view = entry.view();
-                let region = followed_region(&view).filter(|it| inside(it).is_ok());
-                self.follower_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
+                let region = view.region.as_ref().filter(|it| inside(it).is_ok());
+                self.fresh_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
             }
         };
         if granted.is_closed || self.shared.cluster.role.is_fenced() {
