@@ -1,17 +1,22 @@
-//! This member's handle to the placement Raft group: proposals, the current leader and the clock.
+//! This member's handle to the placement Raft group: proposals, the leader, its confirmation and the clock.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::regions::directory::ReadShell;
 use tinykv_proto::pdpb::StateMark;
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::{AdminAction, Answer, Command as Envelope, Outcome, Refusal, Region};
+use tinykv_replica::{
+    AdminAction, Answer, Arrival, Command as Envelope, Freshness, Outcome, ReadState, Refusal,
+    Region,
+};
 
-use crate::machine::SharedState;
+use crate::machine::{GROUP, SharedState};
 use crate::membership::Step;
-use crate::platform::Platform;
+use crate::platform::{Platform, PlatformFuture};
 use crate::state::{Command, Obsolescence, Reply};
 use crate::timestamps::clock::PhysicalClock;
 
@@ -21,6 +26,9 @@ const PROPOSE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Timeout for one step of a membership change. It is short because the step blocks the leader's
 /// other work.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Timeout for a confirmation, including ReadIndex.
+const CONFIRM_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 /// The reason why a proposal produced no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -159,18 +167,50 @@ impl Group {
         }
     }
 
-    /// Returns whether this member is certain to be the leader in `term` at this moment: its lease
-    /// is valid, and the first entry of the term is applied.
-    pub(crate) fn holds_lease(&self, term: Term) -> bool {
-        let lease = self.platform.lease();
-        // The clock is read after the lease.
-        lease.is_some_and(|(of, until)| of == term && self.now() < until)
+    /// Returns whether this member leads in `term` as far as it knows, and has applied the first entry of
+    /// that term. It may have a successor all the same.
+    pub(crate) fn leads_in(&self, term: Term) -> bool {
+        let entry = self.platform.directory().group(GROUP);
+        let progress = entry.map(|it| it.reads().with(ReadState::progress));
+        progress.is_some_and(|it| it.leads && it.term == term)
     }
 
-    /// Checks this member's state against a store's mark that has already arrived.
+    /// Returns whether this member leads in `term`, and had no successor when this call began. Its state
+    /// then has all that was committed by that time. Calls that wait together share their questions.
+    pub(crate) async fn confirm(&self, term: Term) -> bool {
+        let directory = self.platform.directory();
+        let Some(entry) = directory.group(GROUP).filter(|_| self.leads_in(term)) else {
+            return false;
+        };
+
+        // The directory has a lease only if it may be trusted. The clock is read after the lease.
+        let lease = entry.lease().load();
+        if lease.is_some_and(|it| it.term == term && it.is_valid(self.now())) {
+            return true;
+        }
+
+        let arrival = if planted(Mutant::PlacementConfirmedEarlier) {
+            Arrival(0)
+        } else {
+            directory.arrival()
+        };
+        let (shell, deadline) = (MemberShell(self.platform()), self.now() + CONFIRM_TIME_MAX);
+        // Before the raise, a member may be too old to decode a question. One of release 0.1.5 reports no
+        // terms. Both take part in ReadIndex.
+        let may_ask = !self.state.read().awaits_raise();
+        let freshness = Freshness::Leader(arrival);
+        let is_confirmed = (may_ask
+            && directory.confirm(&entry, freshness, deadline, &shell).await)
+            || matches!(self.platform.read_index(deadline).await, Outcome::Ok(_));
+        // Terms only rise, so this shows that the confirmed leadership is that of `term`.
+        is_confirmed && self.leads_in(term)
+    }
+
+    /// Checks this member's state against a store's mark. A leader expects to have all that a store knows.
+    /// If it has a successor, the error is false, so only [`crate::succession`] may act on it.
     pub(crate) fn check_mark(&self, mark: &StateMark) -> Result<(), Obsolescence> {
-        // The state is read after the lease, so it has everything that any leader had sent.
-        let is_complete = mark.revision > 0 && self.holds_lease(self.known_leader().term);
+        // The state is read last, so that it has the first entry of the term.
+        let is_complete = mark.revision > 0 && self.leads_in(self.known_leader().term);
         self.state().read().check_mark(mark, is_complete)
     }
 
@@ -192,6 +232,23 @@ impl Group {
             Outcome::DefinitelyNot(refusal) => Err(ProposeError::Refused(format!("{refusal:?}"))),
             Outcome::Undetermined(doubt) => Err(ProposeError::Undetermined(format!("{doubt:?}"))),
         }
+    }
+}
+
+/// The member's platform, as a waiting confirmation uses it.
+struct MemberShell<'a>(&'a dyn Platform);
+
+impl ReadShell for MemberShell<'_> {
+    fn now(&self) -> Duration {
+        self.0.env().now()
+    }
+
+    fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()> {
+        self.0.sleep(time)
+    }
+
+    fn send_questions(&self) {
+        self.0.send_questions();
     }
 }
 

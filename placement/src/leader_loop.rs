@@ -29,6 +29,7 @@ use tokio::sync::watch;
 use crate::group::{Group, ProposeError};
 use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
+use crate::platform::PlatformFuture;
 use crate::state::{Command, MemberRecord, Reply, StoreLifecycle};
 use crate::succession::Succession;
 use crate::timestamps::Oracle;
@@ -36,8 +37,9 @@ use crate::timestamps::Oracle;
 /// The loop's interval while work is in progress.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Interval at which a waiting call checks the lease. At round trips of 300 ms, a lease lasts 33 ms.
-const LEASE_POLL: Duration = Duration::from_millis(15);
+/// Delay before a waiting call tries again to confirm the leadership.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(15);
+
 /// The loop's interval while idle. New work wakes the loop, so this only serves time-driven work.
 /// It is well below the time within which the timestamp bound must be raised.
 const IDLE_TICK: Duration = Duration::from_millis(250);
@@ -113,14 +115,14 @@ impl LeaderLoop {
         &self.member
     }
 
-    /// Returns this member's leadership if its lease is currently valid, and its state is not obsolete.
+    /// Returns this member's leadership if it would serve calls, provided that a majority confirms it.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
         let current = self.current.load_full()?;
-        (self.group.holds_lease(current.term) && !self.succession.is_obsolete()).then_some(current)
+        (self.group.leads_in(current.term) && !self.succession.is_obsolete()).then_some(current)
     }
 
-    /// Returns this member's leadership, even between two leases. With round trips above 230 ms, each
-    /// lease expires before the next begins. Not for answers that only the true leader may give.
+    /// Returns this member's leadership, even while it is handed over. Not for answers that only the true
+    /// leader may give.
     pub(crate) fn presumed_leadership(&self) -> Option<Arc<Leadership>> {
         let known = self.group.known_leader();
         self.current
@@ -128,25 +130,35 @@ impl LeaderLoop {
             .filter(|it| known.leads && known.term == it.term)
     }
 
-    /// Returns this member's leadership, waiting up to `patience` for an election to finish.
-    /// Returns `None` immediately if another member is known to be the leader.
+    /// Returns this member's leadership once it is confirmed, which covers the requests that have arrived by
+    /// now. Waits up to `patience` for that, and for an election to finish. Returns `None` immediately if
+    /// another member is known to be the leader.
     pub(crate) async fn await_leadership(&self, patience: Duration) -> Option<Arc<Leadership>> {
         let mut turns = self.leader_changes.subscribe();
         let waited = self.group.with_timeout(patience, async {
             loop {
                 turns.mark_unchanged();
-                if let Some(leadership) = self.leadership() {
+                if let Some(leadership) = self.leadership()
+                    && self.confirm(leadership.term).await
+                {
                     return Some(leadership);
                 }
                 let known_leader = self.group.known_leader();
                 if known_leader.leader.is_some() && !known_leader.leads {
                     return None;
                 }
-                // The lease can become valid again without a notification, so poll as well.
-                let _elapsed_or_turned = self.group.with_timeout(LEASE_POLL, turns.changed()).await;
+                // A transfer can fail, or a majority return, without a notification, so poll as well.
+                let turned = turns.changed();
+                let _elapsed_or_turned = self.group.with_timeout(CONFIRM_INTERVAL, turned).await;
             }
         });
         waited.await.flatten()
+    }
+
+    /// Returns whether this member had no successor when this call began, and its state is not obsolete.
+    /// Most handlers contain this future, so it is boxed.
+    fn confirm(&self, term: tinykv_raft::Term) -> PlatformFuture<'_, bool> {
+        Box::pin(self.succession.confirm(&self.group, term))
     }
 
     /// Runs the loop until `stop` is requested.
@@ -220,7 +232,7 @@ impl LeaderLoop {
     async fn begin_leadership(&self, term: tinykv_raft::Term) -> Result<(), ProposeError> {
         let id = self.maybe_found_cluster(term).await?;
         self.succession.prepare_to_lead(&self.group).await;
-        if self.succession.is_obsolete() {
+        if self.succession.is_in_doubt() {
             return Err(ProposeError::Refused("a store knows a newer state".into()));
         }
         let found_ms = self.group.state().read().timestamp_bound_ms();
@@ -319,6 +331,10 @@ impl LeaderLoop {
         let decisions = leadership.plan_if_due(&settings, now);
         let ended_at = self.group.now();
         *next_plan_at = ended_at + ((ended_at - began_at) * PLAN_PAUSE_FACTOR).min(PLAN_PAUSE_MAX);
+        // One confirmation covers the ids of all these operators.
+        if !decisions.is_empty() && !self.confirm(leadership.term).await {
+            return Activity::InProgress;
+        }
         for decision in decisions {
             let ids = match self.operator_ids(leadership).await {
                 Ok(ids) => ids,

@@ -33,8 +33,8 @@
 //!
 //! # Invariants
 //!
-//! * No request is answered from the view, and no timestamp is served, unless the lease of the same
-//!   term is valid at that moment (M9).
+//! * No request is answered from the view, and no timestamp is served, unless a majority has
+//!   confirmed the leadership after the request arrived, or a lease that may be trusted is valid (M9).
 //! * Ids are never reused and increase in allocation order, even across leader changes (M7, M9).
 //! * A route is visible only after its entry is applied. An older epoch or a deposed leader never
 //!   replaces a newer one (M1, M8).

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_node::regions::directory::RegionView;
+use tinykv_node::regions::directory::{Directory, RegionView};
 use tinykv_process::identity::StartHistory;
 use tinykv_proto::pdpb::StateMark;
 use tinykv_proto::placement::{
@@ -22,6 +22,7 @@ use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome, St
 use tokio::sync::watch;
 use tonic::Status;
 
+use crate::machine::GROUP;
 use crate::readiness::SupportedVersions;
 use crate::state::Reply;
 
@@ -41,10 +42,16 @@ pub trait Platform: Send + Sync {
     /// Sleeps for `time`, measured from the first poll.
     fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()>;
 
+    /// Returns the directory in which the group's peer is published.
+    fn directory(&self) -> &Directory;
     /// Returns the local peer of the group.
-    fn peer(&self) -> Option<Arc<RegionView>>;
-    /// Returns the term and the expiry of the peer's leader lease, on the monotonic clock.
-    fn lease(&self) -> Option<(Term, Duration)>;
+    fn peer(&self) -> Option<Arc<RegionView>> {
+        Some(self.directory().group(GROUP)?.view())
+    }
+    /// Sends the directory's queued questions to the other members.
+    fn send_questions(&self);
+    /// Confirms the peer's leadership through its shard, and waits until all committed entries are applied.
+    fn read_index(&self, deadline: Duration) -> PlatformFuture<'_, Outcome<Reply>>;
     /// Subscribes to future changes of [`Platform::peer`].
     fn watch_peer(&self) -> watch::Receiver<()>;
     /// Requests the peer's status from its shard.

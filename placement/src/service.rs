@@ -150,7 +150,7 @@ impl Service {
         self.shared.access.clone()
     }
 
-    /// Returns this member's leadership if its lease is currently valid.
+    /// Returns this member's leadership, as far as it knows. No majority has confirmed it.
     pub fn leadership(&self) -> Option<Arc<Leadership>> {
         self.leader_loop().leadership()
     }

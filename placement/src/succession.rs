@@ -4,6 +4,9 @@
 //! Stores refuse such a member, but a new client cannot recognise it. Each registration and heartbeat
 //! of a store is therefore checked against the state, and once a second a member asks the stores from
 //! which it gets none. It also does so before it begins to lead. A follower leaves this to its leader.
+//!
+//! A mark that is merely ahead of a leader's state may come from its successor. It proves an older copy
+//! only after a later confirmation, and the leader serves no further call before it has one.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -15,6 +18,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
 use tinykv_proto::pdpb::StateMark;
+use tinykv_raft::Term;
 use tinykv_replica::StoreId;
 
 use crate::group::Group;
@@ -36,6 +40,8 @@ pub(crate) struct Succession {
     leader_heard_at: Mutex<Option<Duration>>,
     /// The last time at which each store sent a heartbeat.
     stores_heard_at: Mutex<BTreeMap<StoreId, Duration>>,
+    /// The last mark that was ahead of this leader's state, and its store, until it is judged.
+    suspect: Mutex<Option<(StoreId, StateMark)>>,
     /// A store that knows a newer state.
     witness: OnceLock<(StoreId, Obsolescence)>,
 }
@@ -54,9 +60,36 @@ impl Succession {
 
     /// Checks the mark of a caller that is known to be a store.
     pub(crate) fn on_mark(&self, group: &Group, store: StoreId, mark: &StateMark) {
-        if let Err(reason) = group.check_mark(mark) {
+        let Err(reason) = group.check_mark(mark) else {
+            return;
+        };
+        let may_only_lag = group.state().read().check_mark(mark, false).is_ok();
+        if may_only_lag && !planted(Mutant::MarkUnconfirmed) {
+            *self.suspect.lock() = Some((store, *mark));
+        } else {
             self.witness.get_or_init(|| (store, reason));
         }
+    }
+
+    /// Like [`Group::confirm`], but also judges the mark that has arrived before, and fails if the state
+    /// is obsolete.
+    pub(crate) async fn confirm(&self, group: &Group, term: Term) -> bool {
+        let suspect = *self.suspect.lock();
+        if !group.confirm(term).await {
+            return false;
+        }
+        if let Some((store, mark)) = suspect {
+            if let Err(reason) = group.state().read().check_mark(&mark, true) {
+                self.witness.get_or_init(|| (store, reason));
+            }
+            self.suspect.lock().take_if(|it| *it == (store, mark));
+        }
+        !self.is_obsolete()
+    }
+
+    /// Returns whether this member's state is obsolete, or a mark that may show this awaits a confirmation.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.suspect.lock().is_some() || self.is_obsolete()
     }
 
     /// Returns whether a store has shown that this member's state is obsolete.
@@ -70,6 +103,7 @@ impl Succession {
         if !is_recent(latest, group) {
             self.ask_silent_stores(group).await;
         }
+        self.judge_suspect(group).await;
     }
 
     /// Runs until `stop` is requested.
@@ -83,6 +117,7 @@ impl Succession {
             .is_none()
         {
             self.ask_silent_stores(group).await;
+            self.judge_suspect(group).await;
             if let Some((store, reason)) = self.witness.get() {
                 let remedy = match reason {
                     Obsolescence::Rebuilt => {
@@ -98,6 +133,13 @@ impl Succession {
             }
         }
         Ok(())
+    }
+
+    /// Judges a mark that is ahead, if there is one and this member can confirm that it leads.
+    async fn judge_suspect(&self, group: &Group) {
+        if self.suspect.lock().is_some() {
+            self.confirm(group, group.known_leader().term).await;
+        }
     }
 
     async fn ask_silent_stores(&self, group: &Group) {

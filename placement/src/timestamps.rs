@@ -4,9 +4,9 @@
 //! A timestamp consists of physical milliseconds and an 18-bit logical counter. No timestamp at or
 //! above the persisted bound is ever served. A new term starts at the bound it finds, so its
 //! timestamps exceed those of all earlier leaders. The physical part follows placement's time
-//! ([`clock`]), which does not jump with the wall clock. After allocating and before replying, the
-//! caller must check that the lease of the *same* term is still valid. Otherwise a paused former
-//! leader could return old timestamps late.
+//! ([`clock`]), which does not jump with the wall clock. The caller must confirm its leadership of the
+//! *same* term after the request has arrived. Otherwise a paused former leader could return timestamps
+//! below those that its successor has served.
 
 pub mod clock;
 
@@ -45,7 +45,7 @@ impl Timestamp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allocation {
     /// The batch was allocated. Its timestamps are consecutive and have the same physical part.
-    /// They may be served only if the lease of `term` is still valid.
+    /// They may be served only if the leadership of `term` is confirmed.
     Allocated {
         /// The largest timestamp of the batch.
         last: Timestamp,

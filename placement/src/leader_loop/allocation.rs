@@ -1,4 +1,7 @@
 //! The leader's allocation of ids and timestamps (M9).
+//!
+//! The caller confirms the leadership after its request has arrived. No successor had served anything by
+//! then, so the allocation exceeds all that were returned before the request began.
 
 use std::ops::Range;
 
@@ -18,13 +21,13 @@ impl LeaderLoop {
         count: u32,
     ) -> Result<Range<u64>, ProposeError> {
         loop {
-            if let Some(taken) = self.take_reserved(leadership, count) {
-                return taken;
+            if let Some(taken) = leadership.ids.lock().take(count) {
+                return Ok(taken);
             }
             let _one_at_a_time = self.reserve_ids_lock.lock().await;
             // Another task may have refilled the range while this one waited for the lock.
-            if let Some(taken) = self.take_reserved(leadership, count) {
-                return taken;
+            if let Some(taken) = leadership.ids.lock().take(count) {
+                return Ok(taken);
             }
             if self.group.state().read().next_id() == FIRST_ID {
                 let skip = Command::ReserveIds {
@@ -42,22 +45,6 @@ impl LeaderLoop {
                 other => return Err(unexpected_reply(&other)),
             }
         }
-    }
-
-    /// Allocates ids from the reserved range, if it is long enough. As with timestamps, the lease
-    /// is checked after the allocation, because a later leader can allocate only after this lease
-    /// has expired.
-    fn take_reserved(
-        &self,
-        leadership: &Leadership,
-        count: u32,
-    ) -> Option<Result<Range<u64>, ProposeError>> {
-        let taken = leadership.ids.lock().take(count)?;
-        Some(if self.group.holds_lease(leadership.term) {
-            Ok(taken)
-        } else {
-            Err(ProposeError::NotLeader)
-        })
     }
 
     /// Allocates the ids for one operator.
@@ -82,14 +69,8 @@ impl LeaderLoop {
                 .lock()
                 .allocate(count, self.group.time_ms());
             match drawn {
-                // The lease is checked after the allocation, because a new leader can start serving
-                // only after this lease has expired.
-                Allocation::Allocated { last, .. } if self.group.holds_lease(leadership.term) => {
-                    return Ok(last);
-                }
-                Allocation::Allocated { .. } | Allocation::NotServing => {
-                    return Err(ProposeError::NotLeader);
-                }
+                Allocation::Allocated { last, .. } => return Ok(last),
+                Allocation::NotServing => return Err(ProposeError::NotLeader),
                 Allocation::BoundReached => self.raise_bound(leadership).await?,
             }
         }

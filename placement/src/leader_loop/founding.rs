@@ -16,9 +16,9 @@ impl LeaderLoop {
     pub(super) async fn maybe_found_cluster(&self, term: Term) -> Result<u64, ProposeError> {
         let is_founded = || self.group.state().read().cluster_id().is_some();
         if !is_founded() {
-            // Only a valid lease guarantees that all earlier entries are applied locally. Without it,
+            // Only a confirmation guarantees that all earlier entries are applied locally. Without it,
             // this may be an old cluster whose log is still being replayed.
-            if !self.group.holds_lease(term) || is_founded() {
+            if !self.confirm(term).await || is_founded() {
                 return Err(ProposeError::Refused("the term has just begun".into()));
             }
             let own = self.group.platform().prepare_for(CLUSTER_VERSION_MAX).await;

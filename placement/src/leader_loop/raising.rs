@@ -65,8 +65,8 @@ impl LeaderLoop {
         }
         // The operator may have removed a member that does not return.
         self.reconcile_members(leadership).await;
-        // Stores cannot report to a leader without a lease, so their silence would prove nothing.
-        if self.leadership().is_none() {
+        // Stores cannot report to a leader without a majority, so their silence would prove nothing.
+        if !self.confirm(leadership.term).await {
             return Activity::InProgress;
         }
 

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_node::handle::{NodeHandle, RequestTarget};
-use tinykv_node::regions::directory::RegionView;
+use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Resolver;
 use tinykv_process::identity::{IdentityRecord, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
@@ -102,13 +102,23 @@ impl Platform for NodePlatform {
         Box::pin(async move { tokio::time::sleep(time).await })
     }
 
-    fn peer(&self) -> Option<Arc<RegionView>> {
-        Some(self.node.directory().group(GROUP)?.view())
+    fn directory(&self) -> &Directory {
+        self.node.directory()
     }
 
-    fn lease(&self) -> Option<(Term, Duration)> {
-        let lease = self.node.directory().group(GROUP)?.lease().load()?;
-        Some((lease.term, lease.valid_until.get()))
+    fn send_questions(&self) {
+        self.node.send_questions();
+    }
+
+    fn read_index(&self, deadline: Duration) -> BoxFuture<'_, Outcome<Reply>> {
+        let target = RequestTarget {
+            group: GROUP,
+            peer: None,
+            term: None,
+            deadline,
+            answer_by: deadline,
+        };
+        Box::pin(self.node.read(target, None))
     }
 
     fn watch_peer(&self) -> watch::Receiver<()> {

@@ -178,7 +178,7 @@ impl Service {
             }
         };
         // Another member may have become leader in the meantime and returned a newer region.
-        if !self.group().holds_lease(leadership.term) {
+        if !self.group().leads_in(leadership.term) {
             return Err(Status::unavailable(LEADER_CHANGED_MESSAGE));
         }
         let outage = located

@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Checks this state against a store's mark. `is_complete` says that it has all committed entries,
-    /// as under a leader's lease. Any other state may merely lag.
+    /// as at a confirmed leader. Any other state may merely lag.
     pub fn check_mark(&self, mark: &StateMark, is_complete: bool) -> Result<(), Obsolescence> {
         if mark.generation > self.generation() {
             return Err(Obsolescence::Rebuilt);
