@@ -90,9 +90,6 @@ pub struct Settings {
     /// Whether this store accepts and runs the Lua scripts of Redis clients
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
     pub resp_scripts: Switch,
-    /// Whether MSET, MGET, DEL and EXISTS are atomic across regions, for which they take locks
-    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
-    pub resp_atomic: Switch,
 
     /// Work after which a Redis command, transaction or script fails and changes nothing
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(100..=25_000))]
