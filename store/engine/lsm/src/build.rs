@@ -86,6 +86,7 @@ pub(crate) fn build_tables(
         created: Vec::new(),
         finished: Vec::new(),
         moved_bytes: 0,
+        dropped: output.covering.sequence_bounds().map_or(0, |it| it.1),
         has_room: None,
         unreported_bytes: 0,
         on_progress: wrote,
@@ -100,6 +101,7 @@ pub(crate) fn build_tables(
         inner.remove_tables(&builder.created, &error);
         return Err(error);
     }
+    inner.state().on_dropped(builder.dropped);
     Ok(builder.finished)
 }
 
@@ -124,6 +126,9 @@ struct Builder<'a> {
     values: ValueWriter<'a>,
     /// Bytes of the values that were moved out of their files.
     moved_bytes: u64,
+    /// The highest sequence number of the range tombstones, and of the deletes and filtered values that
+    /// were left out.
+    dropped: u64,
     /// Whether the disk has room to move scattered values. It is measured once for each table.
     has_room: Option<bool>,
     /// The user key at which the last table ended; initially the start of the output range.
@@ -305,6 +310,7 @@ impl Builder<'_> {
                 }
             }
         }
+        self.dropped = self.dropped.max(sequence);
         if let Some(filter) = rejecting {
             filter.on_dropped(user);
         }

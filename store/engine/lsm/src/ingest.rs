@@ -83,14 +83,15 @@ pub(crate) fn run(inner: &Arc<Inner>, copies: &[PathBuf], ingest: &Ingest) -> Re
     flush_overlapping(inner, &ranges, origin)?;
     let placement = placement::plan(inner, &drops, &ranges[drops.len()..]);
     let _pending = IngestGuard::new(inner);
-    let sequences = inner.reserve_for_ingest(ingest.applied)?;
+    let reserved = inner.reserve_for_ingest(ingest.applied)?;
+    let sequences = &reserved.range;
     let mut created = Vec::new();
     let built = build(
         inner,
         &tables,
         copies.len(),
         &placement,
-        &sequences,
+        sequences,
         &mut created,
     );
     let added = match built {
@@ -114,6 +115,10 @@ pub(crate) fn run(inner: &Arc<Inner>, copies: &[PathBuf], ingest: &Ingest) -> Re
         last_sequence: *sequences.end(),
         ..VersionEdit::default()
     };
+    // A dropped range needs no tombstone where it removes whole tables, or finds none.
+    if !drops.is_empty() {
+        inner.state().on_dropped(*sequences.start());
+    }
     inner.commit_or_remove(edit, added, &[], Some(*sequences.end()))?;
     if let Some((origin, index)) = ingest.applied {
         inner.set_applied(origin, index);

@@ -8,8 +8,11 @@
 mod export;
 mod lookup;
 mod narrow;
+mod stamps;
 
 use std::sync::Arc;
+
+use tinykv_sync::atomic::AtomicU64;
 
 use crate::LsmError;
 use crate::damage::SkippedGaps;
@@ -42,6 +45,9 @@ pub(crate) struct SuperVersion {
     pub(crate) floor: u64,
     /// The sweep state, shared by all super versions of a tree.
     pub(crate) sweeps: Arc<Sweeps>,
+    /// The highest sequence number of a write that may have left no record: a delete, a range delete
+    /// or a filtered value. It rises before the record goes, and all super versions of a tree share it.
+    pub(crate) dropped: Arc<AtomicU64>,
 }
 
 impl SuperVersion {
@@ -65,6 +71,7 @@ impl SuperVersion {
             version: Arc::clone(&self.version),
             floor: self.floor,
             sweeps: Arc::clone(&self.sweeps),
+            dropped: Arc::clone(&self.dropped),
         }
     }
 }
@@ -75,19 +82,22 @@ impl SuperVersion {
 pub struct Snapshot {
     pub(crate) state: Arc<SuperVersion>,
     sequence: u64,
+    /// See [`Snapshot::stamp`]. At most `sequence`.
+    stamp: u64,
 }
 
 impl Snapshot {
     /// Creates a snapshot. `visible` must be read after `state`, so that the state's entries up to
-    /// it are fully inserted.
-    pub(crate) fn new(state: Arc<SuperVersion>, visible: u64) -> Snapshot {
+    /// it are fully inserted. `state` must have all writes up to `stamp`.
+    pub(crate) fn new(state: Arc<SuperVersion>, stamp: u64, visible: u64) -> Snapshot {
         Snapshot {
             sequence: visible.max(state.floor),
+            stamp,
             state,
         }
     }
 
-    /// Returns the sequence number up to which the snapshot sees all writes.
+    /// Returns the sequence number above which the snapshot sees no write.
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence)
     }

@@ -60,6 +60,9 @@ pub(crate) struct Inner {
     pub(crate) super_version_lock: Mutex<()>,
     /// The newest sequence number visible to snapshots.
     pub(crate) visible: AtomicU64,
+    /// The sequence number before the oldest ingest that is numbered but not installed, or `u64::MAX`.
+    /// Later writes may be visible already.
+    pub(crate) before_ingests: AtomicU64,
     pub(crate) writer: Mutex<Writer>,
     /// Notified whenever a write ends, or new writes may begin again.
     pub(crate) written: Condvar,
@@ -135,16 +138,21 @@ impl Lsm {
 
     /// Returns a snapshot that includes all writes completed before the call.
     pub fn snapshot(&self) -> Snapshot {
-        // Load the state first: a newer visible sequence hides none of its entries.
+        // Load the stamp before the state, which then has all writes up to it. An ingest that is
+        // no longer pending is installed, or has numbers above the visible one.
+        let visible = self.inner.visible.load(Ordering::Acquire);
+        let stamp = visible.min(self.inner.before_ingests.load(Ordering::Acquire));
+
+        // Load the sequence after the state: a newer visible sequence hides none of its entries.
         let state = self.inner.state();
-        Snapshot::new(state, self.inner.visible.load(Ordering::Acquire))
+        Snapshot::new(state, stamp, self.inner.visible.load(Ordering::Acquire))
     }
 
     /// Returns a snapshot of the state that would survive a crash, which excludes the memtables.
     pub fn flushed_snapshot(&self) -> Snapshot {
         let state = self.inner.state();
         let visible = self.inner.visible.load(Ordering::Acquire);
-        Snapshot::new(Arc::new(state.without_memtables()), visible)
+        Snapshot::new(Arc::new(state.without_memtables()), 0, visible)
     }
 
     /// Returns [`Lsm::flushed_snapshot`] and the origins that have data in it. It waits for a
@@ -421,6 +429,7 @@ impl Inner {
             version: old.version.clone(),
             floor: old.floor,
             sweeps: Arc::clone(&old.sweeps),
+            dropped: Arc::clone(&old.dropped),
         }));
         self.update_stall_timer();
         self.context.changes.note();

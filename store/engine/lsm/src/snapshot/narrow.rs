@@ -27,10 +27,12 @@ impl Snapshot {
             version: Arc::new(version),
             floor: state.floor,
             sweeps: Arc::clone(&state.sweeps),
+            dropped: Arc::clone(&state.dropped),
         };
         Snapshot {
             state: Arc::new(state),
             sequence: self.sequence,
+            stamp: self.stamp,
         }
     }
 

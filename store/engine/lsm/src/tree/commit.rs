@@ -79,6 +79,7 @@ impl Inner {
                 version,
                 floor: old.floor.max(floor.unwrap_or(0)),
                 sweeps: Arc::clone(&old.sweeps),
+                dropped: Arc::clone(&old.dropped),
             }));
         }
 

@@ -42,6 +42,22 @@ pub(crate) struct Writer {
     /// The indexes that the current batch has replaced, for restoring them if it is invalid. The
     /// field only keeps the allocation.
     replaced: Vec<(OriginId, Option<u64>)>,
+    /// The first sequence number of each ingest that is not installed yet, in ascending order.
+    ingesting: Vec<u64>,
+}
+
+/// The sequence numbers of an ingest. No stamp reaches them until this is dropped.
+pub(crate) struct IngestSequences<'a> {
+    inner: &'a Inner,
+    pub(crate) range: RangeInclusive<u64>,
+}
+
+impl Drop for IngestSequences<'_> {
+    fn drop(&mut self) {
+        let mut writer = self.inner.writer.lock();
+        writer.ingesting.retain(|first| first != self.range.start());
+        self.inner.publish_ingests(&writer);
+    }
 }
 
 impl Inner {
@@ -106,7 +122,7 @@ impl Inner {
     pub(crate) fn reserve_for_ingest(
         &self,
         applied: Option<(OriginId, u64)>,
-    ) -> Result<RangeInclusive<u64>, LsmError> {
+    ) -> Result<IngestSequences<'_>, LsmError> {
         let mut writer = self.writer.lock();
         // The ingest will make all lower sequence numbers visible.
         self.drain(&mut writer);
@@ -115,7 +131,17 @@ impl Inner {
         }
         let first = writer.last_sequence + 1;
         writer.last_sequence += 3;
-        Ok(first..=first + 2)
+        writer.ingesting.push(first);
+        self.publish_ingests(&writer);
+        Ok(IngestSequences {
+            inner: self,
+            range: first..=first + 2,
+        })
+    }
+
+    fn publish_ingests(&self, writer: &Writer) {
+        let before = writer.ingesting.first().map_or(u64::MAX, |first| first - 1);
+        self.before_ingests.store(before, Ordering::Release);
     }
 
     /// Returns an origin's applied index, once the batch that set it is visible.
@@ -171,6 +197,7 @@ impl Writer {
             inserting: Vec::new(),
             draining: 0,
             replaced: Vec::new(),
+            ingesting: Vec::new(),
         }
     }
 

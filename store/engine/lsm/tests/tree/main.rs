@@ -33,6 +33,7 @@ mod repair;
 mod rewrites;
 mod small_tables;
 mod space;
+mod stamps;
 mod statistics;
 mod sweeps;
 mod threads;
