@@ -12,7 +12,7 @@ use crate::raw::read::{ReadTier, View, ViewError};
 
 /// Maximum number of keys read at [`ReadTier::Memory`]. Each may need blocks to be verified and
 /// uncompressed, so more would delay the other tasks of the calling thread.
-const MEMORY_KEYS_MAX: usize = 256;
+pub(crate) const MEMORY_KEYS_MAX: usize = 256;
 
 /// The results of a read from memory that missed some of its keys. They serve only the next read,
 /// and only if it is from disk. That read must have the same keys and the same snapshot.

@@ -4,3 +4,4 @@
 pub mod plan;
 pub mod ranges;
 pub mod read;
+pub mod stamps;

@@ -18,6 +18,7 @@ pub mod effects;
 pub mod journal;
 pub mod limits;
 pub mod paged;
+pub mod stamp;
 pub mod steps;
 pub mod value;
 

@@ -165,6 +165,8 @@ pub struct BatchResult {
     pub pairs: Vec<(Bytes, Bytes)>,
     /// The number of keys at the end of the request that were not read.
     pub keys_left: usize,
+    /// The earliest expiry of the values.
+    pub valid_until: Option<PlacementTime>,
 }
 
 /// The result of a count.
@@ -268,27 +270,34 @@ impl View<'_> {
         &self,
         space: Space,
         keys: &[Bytes],
-        progress: &Progress<Option<Bytes>>,
+        progress: &Progress<Option<StoredValue>>,
     ) -> Result<BatchResult, ViewError> {
         let mut time = None;
         let read = |key: &[u8]| match self.get_stored(space, key)? {
             Some(stored) => self
                 .decode_live(&stored, &mut time)?
-                .map(|value| require_string(self.assemble(key, value)?))
+                .map(|value| match value.collection {
+                    None => self.assemble(key, value),
+                    Some(head) => Err(ViewError::WrongType(head.kind)),
+                })
                 .transpose(),
             None => Ok(None),
         };
-        let size = |key: &[u8], value: &Option<Bytes>| {
+        let size = |key: &[u8], value: &Option<StoredValue>| {
             let value = value.as_ref();
-            value.map_or(0, |value| key.len() + value.len() + PAIR_OVERHEAD)
+            value.map_or(0, |value| key.len() + value.payload.len() + PAIR_OVERHEAD)
         };
         let values = progress.read(self, keys, read, size)?;
-        let keys_left = keys.len() - values.len();
-        let pairs = values.filter_map(|(key, value)| value.map(|value| (key.clone(), value)));
-        Ok(BatchResult {
-            pairs: pairs.collect(),
-            keys_left,
-        })
+        let mut result = BatchResult {
+            keys_left: keys.len() - values.len(),
+            ..BatchResult::default()
+        };
+        for (key, value) in values {
+            let Some(value) = value else { continue };
+            result.valid_until = result.valid_until.into_iter().chain(value.ends_at()).min();
+            result.pairs.push((key.clone(), value.payload));
+        }
+        Ok(result)
     }
 
     /// Returns the time from which a time to live is measured, or 0 if it is unknown. The store that set the
@@ -514,7 +523,7 @@ impl View<'_> {
 
     /// Decodes a stored value, returning `None` if it has expired. `region_time` caches the
     /// region's time once it is read.
-    fn decode_live(
+    pub(super) fn decode_live(
         &self,
         stored: &Bytes,
         region_time: &mut Option<PlacementTime>,
