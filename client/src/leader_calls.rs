@@ -7,13 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_keys::KeyView;
 use tinykv_proto::store::{
-    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+    RawLockingRequest, RawLockingResponse, RawReadStoredRequest, RawReadStoredResponse,
+    RawUnitsRequest, RawUnitsResponse, RawValidateRequest, RawValidateResponse,
 };
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 
+use crate::batch::Item;
 use crate::retry::{Access, Target};
-use crate::routing::Point;
+use crate::routing::{Point, StoreId};
 use crate::shell::{Driver, Rpc};
 use crate::{Credentials, RouteFallback};
 
@@ -23,6 +25,23 @@ pub struct LeaderCalls {
     driver: Driver,
     /// The driver for raw keys, which have their own routes.
     raw: Driver,
+}
+
+/// A key that is grouped by its region alone, whatever the size of the group.
+struct RoutedKey(Bytes);
+
+impl Item for RoutedKey {
+    fn key(&self) -> &Bytes {
+        &self.0
+    }
+
+    fn size(&self) -> usize {
+        0
+    }
+
+    fn part_limits(&self) -> (usize, usize) {
+        (usize::MAX, usize::MAX)
+    }
 }
 
 impl LeaderCalls {
@@ -115,6 +134,45 @@ impl LeaderCalls {
         let request = |_: &Target| Ok(request.clone());
         let called = self.raw.call_as(Access::Read, point, deadline, request);
         called.await.ok().map(|(response, _)| response)
+    }
+
+    /// Like `call_raw`, but reads values with their stamps.
+    #[doc(hidden)]
+    pub async fn read_stored(
+        &self,
+        key: Bytes,
+        request: RawReadStoredRequest,
+        patience: Duration,
+    ) -> Option<RawReadStoredResponse> {
+        let deadline = self.raw.deadline_after(patience);
+        let called = self.raw.call(Point::At(key), deadline, |_| request.clone());
+        called.await.ok().map(|(response, _)| response)
+    }
+
+    /// Like `call_raw`, but validates stamps at the store that has made them.
+    #[doc(hidden)]
+    pub async fn validate_at(
+        &self,
+        store: StoreId,
+        key: Bytes,
+        request: RawValidateRequest,
+        patience: Duration,
+    ) -> Option<RawValidateResponse> {
+        let (point, deadline) = (Point::At(key), self.raw.deadline_after(patience));
+        let called = self.raw.validate_at(store, point, deadline, &request);
+        called.await.ok()
+    }
+
+    /// Returns how many of these sorted raw keys lie in each of their regions, by cached routes.
+    #[doc(hidden)]
+    pub async fn count_by_region(
+        &self,
+        keys: Vec<Bytes>,
+        patience: Duration,
+    ) -> Option<Vec<usize>> {
+        let keys = Vec::from_iter(keys.into_iter().map(RoutedKey));
+        let groups = self.raw.group(&keys, self.raw.deadline_after(patience));
+        Some(groups.await.ok()?.into_iter().map(<[_]>::len).collect())
     }
 
     async fn call_leader<R: Rpc + Clone>(

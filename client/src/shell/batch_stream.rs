@@ -79,6 +79,8 @@ pub(super) struct OpenStream {
     calls: Arc<Mutex<Calls>>,
     /// Whether the store accepts Redis commands on the stream.
     serves_units: bool,
+    /// Whether the store accepts locking commands, stored reads and validations on the stream.
+    serves_stamps: bool,
     /// The task that reads responses.
     _reader: JoinSet<()>,
 }
@@ -179,6 +181,7 @@ impl OpenStream {
         let mut stream = OpenStream {
             calls: Arc::default(),
             serves_units: false,
+            serves_stamps: false,
             _reader: JoinSet::new(),
         };
         let opened = async {
@@ -198,13 +201,17 @@ impl OpenStream {
         stream._reader = reader?;
         let answer = answered.ok().and_then(|it| batch::unwrap_call(it, EMPTY));
         let answer = answer.ok_or_else(|| Status::unavailable("the stream gave no answer"))?;
-        stream.serves_units =
-            BatchCommandsEmptyResponse::decode(answer).is_ok_and(|it| it.serves_units);
+        let served = BatchCommandsEmptyResponse::decode(answer).unwrap_or_default();
+        (stream.serves_units, stream.serves_stamps) = (served.serves_units, served.serves_stamps);
         Ok(stream)
     }
 
     pub(super) fn serves_units(&self) -> bool {
         self.serves_units
+    }
+
+    pub(super) fn serves_stamps(&self) -> bool {
+        self.serves_stamps
     }
 
     /// Sends the request that `encode` appends, given its id, and waits for the encoded response until

@@ -234,6 +234,9 @@ impl Driver {
             }
             _ => self.new_call(access, point, deadline),
         };
+        if let Some(store) = messages.replica() {
+            call.prefer_replica(store, Duration::ZERO);
+        }
         let called = pin!(self.run_attempts(&mut call, id, messages, &mut last))
             .instrument(span.clone())
             .await;

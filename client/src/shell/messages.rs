@@ -24,6 +24,7 @@ use crate::ReadFrom;
 use crate::error::Error;
 use crate::retry::{Failure, Target};
 use crate::route_fallback::InProcess;
+use crate::routing::StoreId;
 use crate::simulation::Host;
 use crate::wire::check_response;
 
@@ -56,6 +57,11 @@ pub(super) trait Messages: Send {
     /// Returns the replica that should serve the call if it only reads.
     fn read_from(&self) -> ReadFrom {
         ReadFrom::Leader
+    }
+
+    /// Returns the store whose replica should serve a linearizable read, whatever its distance.
+    fn replica(&self) -> Option<StoreId> {
+        None
     }
 
     /// Builds the request of the next attempt. An error ends the call.
@@ -108,6 +114,8 @@ pub(super) struct MessagesOf<'a, R: Rpc> {
     overtime: Option<Duration>,
     /// See [`Messages::read_from`].
     pub(super) read_from: ReadFrom,
+    /// See [`Messages::replica`].
+    pub(super) replica: Option<StoreId>,
     /// Returns whether the request may be sent on a stream.
     pub(super) may_share: fn(&OpenStream) -> bool,
 }
@@ -121,6 +129,7 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
             response: None,
             overtime,
             read_from: ReadFrom::Leader,
+            replica: None,
             may_share: |_| true,
         }
     }
@@ -138,6 +147,10 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
 impl<R: Rpc> Messages for MessagesOf<'_, R> {
     fn read_from(&self) -> ReadFrom {
         self.read_from
+    }
+
+    fn replica(&self) -> Option<StoreId> {
+        self.replica
     }
 
     fn overtime(&self) -> Option<Duration> {

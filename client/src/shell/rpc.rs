@@ -19,7 +19,7 @@ use crate::ReadFrom;
 use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::route_fallback::{DirectStore, OwnStore};
-use crate::routing::{Point, Route};
+use crate::routing::{Point, Route, StoreId};
 use crate::wire::Ask;
 
 /// Maximum size of a response, in bytes. Only a whole Redis collection comes close to it.
@@ -113,6 +113,24 @@ impl Driver {
             .await?;
         Ok(*messages.into_response())
     }
+
+    /// Validates stamps at the replica on `store`, which has made them. If that replica cannot serve the call,
+    /// the leader does, and reports the stamps of another store as changed.
+    pub(crate) async fn validate_at(
+        &self,
+        store: StoreId,
+        point: Point,
+        deadline: Duration,
+        request: &store::RawValidateRequest,
+    ) -> Result<store::RawValidateResponse, Error> {
+        let mut request = |_: &Target| Ok(request.clone());
+        let mut messages = MessagesOf::new(&mut request, Some(Duration::ZERO));
+        messages.may_share = OpenStream::serves_stamps;
+        messages.replica = Some(store);
+        self.call_traced("raw_validate", Access::Read, point, deadline, &mut messages)
+            .await?;
+        Ok(*messages.into_response())
+    }
 }
 
 macro_rules! rpc {
@@ -125,8 +143,11 @@ macro_rules! rpc {
     (@overtime read_feed) => { None };
     (@overtime $method:ident) => { Some(Duration::ZERO) };
     // Waits and fetches are long. The short calls go through `Driver::call_units`.
-    (@may_share raw_units) => { false };
-    (@may_share $method:ident) => { true };
+    (@may_share raw_units) => { |_| false };
+    (@may_share raw_locking) => { OpenStream::serves_stamps };
+    (@may_share raw_read_stored) => { OpenStream::serves_stamps };
+    (@may_share raw_validate) => { OpenStream::serves_stamps };
+    (@may_share $method:ident) => { |_| true };
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident = $kind:literal)?) => {
         impl Rpc for $request {
             fn drive<'a>(
@@ -140,7 +161,7 @@ macro_rules! rpc {
                 Box::pin(async move {
                     let mut messages = MessagesOf::new(request, rpc!(@overtime $method));
                     messages.read_from = from;
-                    messages.may_share = |_| rpc!(@may_share $method);
+                    messages.may_share = rpc!(@may_share $method);
                     let name = stringify!($method);
                     let route = driver.call_traced(name, access, point, deadline, &mut messages).await?;
                     Ok((messages.into_response(), route))
@@ -208,7 +229,9 @@ rpc!(store::RawRemoveRequest, StoreClient.raw_remove);
 rpc!(store::RawExpireRequest, StoreClient.raw_expire);
 rpc!(store::RawTransactRequest, StoreClient.raw_transact);
 rpc!(store::RawWriteRequest, StoreClient.raw_write);
-rpc!(store::RawLockingRequest, StoreClient.raw_locking);
+rpc!(store::RawLockingRequest, StoreClient.raw_locking, command: RawLocking = 2001);
+rpc!(store::RawReadStoredRequest, StoreClient.raw_read_stored, command: RawReadStored = 2002);
+rpc!(store::RawValidateRequest, StoreClient.raw_validate, command: RawValidate = 2003);
 rpc!(store::RawUnitsRequest, StoreClient.raw_units, command: RawUnits = 2000);
 rpc!(feed::ReadFeedRequest, StoreClient.read_feed);
 rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get = 1);

@@ -213,6 +213,18 @@ ask!(
     |it| error_text(&it.error)
 );
 ask!(
+    store::RawReadStoredRequest,
+    store::RawReadStoredResponse,
+    Read,
+    |it| error_text(&it.error)
+);
+ask!(
+    store::RawValidateRequest,
+    store::RawValidateResponse,
+    Read,
+    |it| error_text(&it.error)
+);
+ask!(
     store::RawUnitsRequest,
     store::RawUnitsResponse,
     Write,

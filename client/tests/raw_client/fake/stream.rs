@@ -93,6 +93,7 @@ async fn serve(node: &Node, asked: Asked) -> Result<Answer, Status> {
         Asked::RawDeleteRange(it) => serve!(it, raw_delete_range, RawDeleteRange),
         Asked::Empty(it) => Answer::Empty(BatchCommandsEmptyResponse {
             serves_units: false,
+            serves_stamps: false,
             test_id: it.test_id,
         }),
         _ => return Err(Status::unimplemented("not here")),
