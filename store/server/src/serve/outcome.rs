@@ -13,6 +13,12 @@ use super::routing::{RegionError, Target};
 /// Suggested retry delay for a read that failed for lack of system resources.
 const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The refusal of a write that was to follow a certain entry.
+pub(super) const LOG_MOVED: RegionError = RegionError::Busy {
+    reason: "another write has reached the region's log first",
+    wait: Duration::ZERO,
+};
+
 /// Converts a replica's refusal into a region error for a request addressed to `target`.
 ///
 /// States that last no longer than an election (a leader that is not ready or is transferring
@@ -32,6 +38,7 @@ pub fn refusal_to_error(refusal: Refusal, target: &Target) -> RegionError {
         Refusal::KeyNotInRegion { key, region } => RegionError::KeyNotInRegion { key, region },
         Refusal::Busy { reason, wait } => busy_error(reason, wait, region),
         Refusal::NotOpen => RegionError::NotOpen { region },
+        Refusal::LogMoved => LOG_MOVED,
         Refusal::DeadlineExceeded => RegionError::Refused {
             reason: "the request's deadline passed before it was executed",
         },

@@ -14,7 +14,7 @@ use tinykv_machine::cost;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::RequestTarget as Address;
 use tinykv_process::memory::Reservation;
-use tinykv_raft::Term;
+use tinykv_raft::{LogIndex, Term};
 use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
 use super::full_disk::Copies;
@@ -47,9 +47,28 @@ impl Calls {
         deadline: Duration,
     ) -> Result<Reply, ServeError> {
         let command = Command { now, operation };
-        let outcome = self.try_write(target, command, deadline, None).await;
+        let outcome = self.try_write(target, command, deadline, None, None).await;
         self.count(Kind::Write, &outcome);
         outcome
+    }
+
+    /// Like `write`, but returns `None` and proposes nothing unless the region's log ends at `last`.
+    pub(crate) async fn write_after(
+        &self,
+        target: &Target,
+        operation: Operation,
+        now: PlacementTime,
+        deadline: Duration,
+        last: LogIndex,
+    ) -> Result<Option<Reply>, ServeError> {
+        let command = Command { now, operation };
+        let written = self.try_write(target, command, deadline, None, Some(last));
+        let outcome = match written.await {
+            Err(ServeError::Region(error)) if error == outcome::LOG_MOVED => return Ok(None),
+            outcome => outcome,
+        };
+        self.count(Kind::Write, &outcome);
+        outcome.map(Some)
     }
 
     /// Like `write`, but the command is proposed in `term` or not at all. The guard that `finish`
@@ -67,7 +86,7 @@ impl Calls {
             operation,
         };
         let outcome = self
-            .try_write(target, command, deadline, Some((term, finish)))
+            .try_write(target, command, deadline, Some((term, finish)), None)
             .await;
         self.count(Kind::Write, &outcome);
         outcome
@@ -79,6 +98,7 @@ impl Calls {
         mut command: Command,
         deadline: Duration,
         in_term: Option<(Term, BeforePropose<'_>)>,
+        after: Option<LogIndex>,
     ) -> Result<Reply, ServeError> {
         let operation = &command.operation;
         let entry = self.check_local_leader(target)?;
@@ -119,7 +139,10 @@ impl Calls {
         {
             return Err(RegionError::CLOSED.into());
         }
-        let envelope = log_entry::encode(target.epoch, &command);
+        let mut envelope = log_entry::encode(target.epoch, &command);
+        if let Some(last) = after {
+            envelope = envelope.only_after(last);
+        }
         let is_commit = matches!(command.operation, Operation::Percolator(_));
         drop(command);
         let platform = &self.shared.platform;
