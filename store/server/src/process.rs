@@ -7,7 +7,7 @@ pub mod config;
 mod discovery;
 mod hooks;
 mod join;
-mod local_reads;
+pub mod local_reads;
 pub(crate) mod local_routes;
 mod options;
 mod readiness;

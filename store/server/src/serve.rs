@@ -32,6 +32,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
+use tinykv_command::stamp::Tree;
 use tinykv_keys::KeyView;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::read::ViewError;
@@ -67,6 +68,8 @@ pub struct Calls {
 
 pub(crate) struct Shared {
     pub(crate) store: StoreId,
+    /// See [`Calls::tree`].
+    tree: Tree,
     /// The platform. Tasks spawned on it continue after their client disconnects.
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) clock: Arc<PlacementClock>,
@@ -196,6 +199,10 @@ impl Calls {
             session: None,
             shared: Arc::new(Shared {
                 store: context.store,
+                tree: Tree {
+                    store: context.store.0,
+                    start: platform.env().random_u64(),
+                },
                 admission: Admission::new(
                     platform.lsm().clone(),
                     memory,
@@ -225,6 +232,11 @@ impl Calls {
             shared: Arc::clone(&self.shared),
             session,
         }
+    }
+
+    /// Returns the identity of this store's tree in the stamps of reads.
+    pub(crate) fn tree(&self) -> Tree {
+        self.shared.tree
     }
 
     /// Returns the caller, or `None` for the store itself.

@@ -80,7 +80,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Process, "tinykv.rebuild.Rebuild", "Generation"),
     (Administrator, "tinykv.security.Access", "GetPolicy"),
     (User, "tinykv.security.Protection", "Describe"),
-    (Process, "tinykv.store.Store", "RawLocking"),
+    (Process, "tinykv.store.Store", "RawLocking RawReadStored"),
     // `units.rs` checks the grants for its keys.
     (User, "tinykv.store.Store", "RawUnits"),
     // `feeds.rs` checks the grants for its range.
@@ -164,6 +164,7 @@ pub(super) fn table() -> Vec<Row> {
     all.extend(rows! { "tinykv.store.Store":
         Reader RawCount store::RawCountRequest { start_key: "a/", end_key: "a0" }
         Reader RawGetExpiry store::RawGetExpiryRequest { key: KEY }
+        Reader RawValidate store::RawValidateRequest { keys: [store::StampedKey { key: KEY, ..Default::default() }] }
         Writer RawIncrement store::RawIncrementRequest { key: KEY }
         Writer RawAppend store::RawAppendRequest { key: KEY }
         Writer RawPutIf store::RawPutIfRequest { key: KEY }

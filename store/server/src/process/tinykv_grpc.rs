@@ -85,6 +85,20 @@ impl Store for Services {
         self.serve(request).await
     }
 
+    async fn raw_read_stored(
+        &self,
+        request: Request<pb::RawReadStoredRequest>,
+    ) -> Result<Response<pb::RawReadStoredResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_validate(
+        &self,
+        request: Request<pb::RawValidateRequest>,
+    ) -> Result<Response<pb::RawValidateResponse>, Status> {
+        self.serve(request).await
+    }
+
     async fn raw_units(
         &self,
         request: Request<pb::RawUnitsRequest>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply, Swap};
 use tinykv_machine::batch::Progress;
@@ -18,6 +19,7 @@ use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::Region;
 
 use super::RawService;
+use super::stamps::Confirmation;
 use crate::serve::admission::lanes::Lane;
 use crate::serve::blocked::Waiter;
 use crate::serve::call::{Call, Destination};
@@ -83,26 +85,32 @@ impl RawService {
         )
     }
 
+    /// Returns the values of the leading keys, and the stamp of all those keys.
     pub(crate) async fn batch_get(
         &self,
         to: &Destination,
         keys: Vec<Bytes>,
         bytes_max: usize,
-    ) -> Result<BatchResult, ServeError> {
-        let space = to.space;
+        confirmation: Confirmation,
+    ) -> Result<(BatchResult, Stamp), ServeError> {
+        let (space, tree) = (to.space, self.tree());
         for key in &keys {
             space.check_key(key)?;
         }
         let (inside, asked) = (keys.clone(), keys.clone());
         let progress = Progress::up_to(bytes_max);
         let first_key = keys.first().map_or(&[][..], |it| it);
-        self.read(
-            &to.target,
-            to.deadline,
+        self.read_stamped(
+            to,
+            confirmation,
             self.shared.cache_misses.take(first_key),
             move |region| check_in_region(space, region, &inside),
-            move |view| view.resume_batch_get(space, &keys, &progress),
-            |found, traffic| {
+            move |view| {
+                let found = view.resume_batch_get(space, &keys, &progress)?;
+                let stamp = view.stamp(tree, found.valid_until);
+                Ok((found, stamp))
+            },
+            |(found, _), traffic| {
                 let read = &asked[..asked.len() - found.keys_left];
                 load::on_batch_get(traffic, space, read, &found.pairs);
             },

@@ -15,6 +15,7 @@ use tinykv_proto::kvrpcpb as pb;
 
 use super::RawService;
 use super::keys::{ScanParams, time_left};
+use super::stamps::Confirmation;
 use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 use crate::serve::request::{complete_ranges, scan_order};
@@ -55,11 +56,19 @@ impl Call for pb::RawBatchGetRequest {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
             .at_any_replica(self.context.as_ref());
         let bytes_max = limits::response_bytes_max(self.bytes_max);
-        let found = calls.batch_get(&to, self.keys, bytes_max).await?;
+        let confirmation = Confirmation::of(self.wants_stamp && self.is_validated);
+        let (found, stamp) = calls
+            .batch_get(&to, self.keys, bytes_max, confirmation)
+            .await?;
         Ok(pb::RawBatchGetResponse {
             region_error: None,
             pairs: pairs_to_proto(found.pairs),
             keys_left: found.keys_left as u32,
+            stamp: if self.wants_stamp {
+                stamp.encode()
+            } else {
+                Bytes::new()
+            },
         })
     }
 }

@@ -147,6 +147,8 @@ guarded! { raw, |it, needs|
         .keys(Write, it.mutations.iter().map(|mutation| &mutation.key))
         .and_then(|()| needs.transaction(&it.command)),
     store::RawLockingRequest => needs.0.check_process(),
+    store::RawReadStoredRequest => needs.0.check_process(),
+    store::RawValidateRequest => needs.keys(Read, it.keys.iter().map(|read| &read.key)),
     // Each key is checked when a command accesses it.
     store::RawUnitsRequest => needs.0.check_authenticated(),
     // The range is checked before and after the read waits.

@@ -256,6 +256,8 @@ messages!(
     store::RawTransactRequest => RawTransactResponse,
     store::RawWriteRequest => RawWriteResponse,
     store::RawLockingRequest => RawLockingResponse,
+    store::RawReadStoredRequest => RawReadStoredResponse,
+    store::RawValidateRequest => RawValidateResponse,
     store::RawUnitsRequest => RawUnitsResponse,
 );
 

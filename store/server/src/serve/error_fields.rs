@@ -89,6 +89,8 @@ error_fields!(told:
     store::RawGetExpiryResponse,
     store::RawTransactResponse,
     store::RawWriteResponse,
+    store::RawReadStoredResponse,
+    store::RawValidateResponse,
     store::RawUnitsResponse,
     feed::ReadFeedResponse,
     store::RawLockingResponse

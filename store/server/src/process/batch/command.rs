@@ -67,6 +67,9 @@ impl StreamCall {
             }
             Asked::RawBatchScan(request) => self.respond_on_stream(request, Answer::RawBatchScan),
             Asked::RawUnits(request) => self.respond_on_stream(request, Answer::RawUnits),
+            Asked::RawLocking(request) => self.respond_on_stream(request, Answer::RawLocking),
+            Asked::RawReadStored(request) => self.respond_on_stream(request, Answer::RawReadStored),
+            Asked::RawValidate(request) => self.respond_on_stream(request, Answer::RawValidate),
             Asked::Empty(request) => Box::pin(async move {
                 let delay = Duration::from_millis(request.delay_time).min(DELAY_MAX);
                 if !delay.is_zero() {
@@ -76,6 +79,7 @@ impl StreamCall {
                 boxed(Answer::Empty(pb::BatchCommandsEmptyResponse {
                     test_id,
                     serves_units: true,
+                    serves_stamps: true,
                 }))
             }),
             other => ready(Box::new(Response {
@@ -214,6 +218,9 @@ fn unsupported_response(asked: &Asked) -> Option<Answer> {
         | Asked::RawDeleteRange(_)
         | Asked::RawBatchScan(_)
         | Asked::RawUnits(_)
+        | Asked::RawLocking(_)
+        | Asked::RawReadStored(_)
+        | Asked::RawValidate(_)
         | Asked::Empty(_) => return None,
     })
 }
