@@ -2,13 +2,17 @@
 //!
 //! `keys` reads and writes the keys of one region, for `tikv_calls` and `tinykv_calls`. `steps` applies
 //! several operations to one region atomically. A raw `transaction` does the same across regions, with
-//! `locks`, for which a `range_delete` waits. [`expiry`] removes expired values from the disk.
+//! `locks`, for which a `range_delete` waits. `contention` decides which of two transactions gets a key.
+//! A read across regions validates its `stamps` instead of locking. [`expiry`] removes expired values from
+//! the disk.
 
+mod contention;
 pub mod expiry;
 pub(crate) mod keys;
 mod load;
 pub(crate) mod locks;
 mod range_delete;
+mod stamps;
 mod steps;
 mod tikv_calls;
 mod tinykv_calls;
@@ -27,6 +31,7 @@ use crate::serve::call::Service;
 pub struct RawService {
     calls: Calls,
     pub(crate) coordinated: locks::ActiveTransactions,
+    contention: Arc<contention::Contention>,
     range_deletes: Arc<range_delete::RangeDeletes>,
 }
 
@@ -35,6 +40,7 @@ impl RawService {
         RawService {
             calls,
             coordinated: Arc::default(),
+            contention: Arc::default(),
             range_deletes: Arc::default(),
         }
     }
@@ -49,6 +55,7 @@ impl Service for RawService {
         RawService {
             calls: self.calls.on_behalf_of(session),
             coordinated: Arc::clone(&self.coordinated),
+            contention: Arc::clone(&self.contention),
             range_deletes: Arc::clone(&self.range_deletes),
         }
     }

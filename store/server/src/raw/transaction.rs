@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::locking::{Answer, Claim, Locking, Status};
+use tinykv_command::locking::{Answer, Claim, Locking, Owner, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
-use tinykv_keys::engine;
+use tinykv_keys::{KEY_BYTES_MAX, engine};
 use tinykv_lsm::Cached;
+use tinykv_machine::cost;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
@@ -18,7 +19,8 @@ use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
 use super::RawService;
-use super::locks::{KEYS_MAX, NO_RESPONSE, Participants, coordinator};
+use super::contention::{Age, Contender, HolderId, LockingOutcome};
+use super::locks::{KEYS_MAX, NO_RESPONSE, Participants, Terms, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, full_disk, request};
@@ -80,15 +82,27 @@ impl Call for pb::RawLockingRequest {
         if option != Some(DiskFullOpt::AllowedOnAlmostFull) {
             calls.check_space(&to.target, &command)?;
         }
-        match calls.execute_locking(&to, command).await {
+        let terms = Terms {
+            age: (self.age > 0).then_some(Age(self.age)),
+            bytes_max: (self.bytes_max > 0).then_some(self.bytes_max as usize),
+        };
+        let outcome = match calls.execute_locking(&to, command, terms).await {
             Err(ServeError::Region(RegionError::Undetermined { .. })) => {
-                Err(RegionError::StaleCommand.into())
+                return Err(RegionError::StaleCommand.into());
             }
-            answer => Ok(pb::RawLockingResponse {
-                answer: answer?.encode(),
-                ..pb::RawLockingResponse::default()
-            }),
-        }
+            outcome => outcome?,
+        };
+        let may_wait = matches!(outcome, LockingOutcome::Waiting(_));
+        let (answer, contended_key) = match outcome {
+            LockingOutcome::Answered(answer) => (answer, Bytes::new()),
+            LockingOutcome::Waiting(key) | LockingOutcome::Refused(key) => (Answer::LockLost, key),
+        };
+        Ok(pb::RawLockingResponse {
+            answer: answer.encode(),
+            contended_key,
+            may_wait,
+            ..pb::RawLockingResponse::default()
+        })
     }
 }
 
@@ -108,7 +122,14 @@ impl RawService {
             return self.transact(to, transaction).await;
         }
         check_locks_allowed(to.space)?;
-        let now = self.time_for(&plan::steps(to.space, transaction.clone())?)?;
+        let now = {
+            // The values that this store can see have the limit of a transaction in one region.
+            let operation = plan::steps(to.space, transaction.clone())?;
+            if cost::needs_measuring(&operation) {
+                Box::pin(self.measure(&operation)).await?;
+            }
+            self.time_for(&operation)?
+        };
         self.wait_for_memory().await;
         let memory = self.call_memory(0, to.deadline).await?;
         let participants = Participants {
@@ -120,39 +141,93 @@ impl RawService {
         // Run the coordinator in a separate task, so that it releases the locks even if the client
         // disconnects.
         let (tell, outcome) = oneshot::channel();
-        let coordinated = Arc::clone(&self.coordinated);
-        let task = coordinator::run(participants, coordinated, transaction, now, memory, tell);
+        let task = coordinator::run(participants, *to, transaction, now, memory, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
 
+    /// Returns a key for a transaction's record: if possible an unused one beside `key` in its region, so that
+    /// the record of another transaction is not in the way.
+    pub(crate) fn primary_beside(
+        &self,
+        to: &Destination,
+        key: &Bytes,
+    ) -> Result<Bytes, RegionError> {
+        let random = self.shared.platform.env().random_u64().to_be_bytes();
+        let beside = [&key[..], &[0], &random].concat();
+        let view = self.check_local_leader(&to.target)?.view();
+        let is_here = (view.region.as_ref()).is_some_and(|it| to.space.contains(it, &beside));
+        if is_here && beside.len() <= KEY_BYTES_MAX {
+            Ok(beside.into())
+        } else {
+            Ok(key.clone())
+        }
+    }
+
+    /// Returns the destination of the store's own call, if it leads the region of a key.
+    pub(super) fn destination_if_leader(
+        &self,
+        key: &Bytes,
+        deadline: Duration,
+    ) -> Option<Destination> {
+        let entry = self.shared.platform.directory().find(key)?;
+        Some(Destination {
+            target: self.target_if_leader(&entry)?,
+            space: Space::Plain,
+            deadline,
+        })
+    }
+
     /// Executes a command if this store leads the region of its first key.
-    pub(crate) async fn execute_locking_if_leader(
+    pub(super) async fn execute_locking_if_leader(
         &self,
         command: &Locking,
+        terms: Terms,
         sender: &Participants,
-    ) -> Option<Result<Answer, ServeError>> {
-        let directory = self.shared.platform.directory();
-        let target = self.target_if_leader(&*directory.find(command.keys().first()?)?)?;
-        let to = Destination {
-            target,
-            space: Space::Plain,
-            deadline: sender.deadline,
-        };
+    ) -> Option<Result<LockingOutcome, ServeError>> {
+        let to = self.destination_if_leader(command.keys().first()?, sender.deadline)?;
         if sender.adds_data
             && let Err(full) = self.check_space(&to.target, command)
         {
             return Some(Err(full.into()));
         }
-        Some(self.execute_locking(&to, command.clone()).await)
+        Some(self.execute_locking(&to, command.clone(), terms).await)
     }
 
-    /// Returns the number of leading claims whose values one command should load; at least one.
-    async fn count_fitting_claims(&self, claims: &[Claim]) -> Result<usize, RegionError> {
+    /// Keeps the leading claims that one command should lock. Without `bytes_max`, that is at least one.
+    async fn truncate_claims(
+        &self,
+        to: &Destination,
+        owner: &Owner,
+        claims: &mut Vec<Claim>,
+        bytes_max: Option<usize>,
+    ) -> Result<(), RegionError> {
+        if let Some(region) = &self.check_local_leader(&to.target)?.view().region {
+            let is_here = |claim: &&Claim| to.space.contains(region, &claim.key);
+            claims.truncate(claims.iter().take_while(is_here).count().max(1));
+        }
+        // Each lock holds a copy of the primary key.
+        claims.truncate((CLAIMED_BYTES_MAX / owner.primary.len().max(1)).max(1));
+        if claims.len() > 1 || bytes_max.is_some() {
+            let bytes_max = bytes_max.unwrap_or(usize::MAX);
+            claims.truncate(self.count_fitting_claims(claims, bytes_max).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of leading claims whose values one command should load. They have at most
+    /// `bytes_max`.
+    async fn count_fitting_claims(
+        &self,
+        claims: &[Claim],
+        bytes_max: usize,
+    ) -> Result<usize, RegionError> {
         let platform = &self.shared.platform;
         let snapshot = platform.lsm().snapshot();
         let is_small = |claim: &Claim| match snapshot.try_get(&engine::raw(&claim.key)) {
-            Ok(Cached::Found(value)) => value.len() <= CLAIMED_BYTES_MAX / claims.len(),
+            Ok(Cached::Found(value)) => {
+                value.len() <= CLAIMED_BYTES_MAX.min(bytes_max) / claims.len()
+            }
             found => matches!(found, Ok(Cached::Missing)),
         };
         if claims.len() <= INLINE_CLAIMS_MAX && claims.iter().all(is_small) {
@@ -160,35 +235,72 @@ impl RawService {
         }
         let claims = claims.to_vec();
         let counted = platform.on_pool(move || {
-            let (mut count, mut bytes) = (0, 0);
-            while bytes < CLAIMED_BYTES_MAX
-                && let Some(claim) = claims.get(count)
-            {
+            let mut bytes = 0;
+            let fitting = claims.iter().take_while(|claim| {
+                if bytes >= CLAIMED_BYTES_MAX {
+                    return false;
+                }
                 // A failed read is reported when the command is applied.
                 let value = snapshot.get(&engine::raw(&claim.key)).ok().flatten();
-                (count, bytes) = (count + 1, bytes + value.map_or(0, |it| it.len()));
-            }
-            count
+                bytes += value.map_or(0, |it| it.len());
+                bytes <= bytes_max
+            });
+            fitting.count()
         });
         counted.await.map_err(|_| NO_RESPONSE)
     }
 
-    /// Executes a command, and wakes the requests that wait for the locks it released.
     async fn execute_locking(
         &self,
         to: &Destination,
         mut command: Locking,
+        terms: Terms,
+    ) -> Result<LockingOutcome, ServeError> {
+        let holds_nothing = matches!(command, Locking::Lock { .. });
+        match &mut command {
+            Locking::Lock { owner, claims } | Locking::TryLock { owner, claims }
+                if !claims.is_empty() =>
+            {
+                self.truncate_claims(to, owner, claims, terms.bytes_max)
+                    .await?;
+                if claims.is_empty() {
+                    return Ok(LockingOutcome::Answered(Answer::TooLong));
+                }
+                if let Some(age) = terms.age {
+                    let contender = Contender {
+                        owner: owner.clone(),
+                        claims: std::mem::take(claims),
+                        age,
+                        holds_nothing,
+                    };
+                    return Box::pin(self.lock_by_age(to, &contender)).await;
+                }
+            }
+            Locking::Prepare(locks) | Locking::PrepareAt(_, locks) => {
+                self.await_range_deletes(locks, to.deadline).await?;
+            }
+            _ => {}
+        }
+        let ending = match &command {
+            Locking::Finish { owner, .. } => Some(HolderId::new(to.target.region, owner)),
+            _ => None,
+        };
+        if let Some(holder) = ending {
+            self.contention.on_finishing(holder);
+        }
+        let answer = self.propose_locking(to, command).await;
+        if let Some(holder) = ending {
+            self.contention.forget(holder);
+        }
+        answer.map(LockingOutcome::Answered)
+    }
+
+    /// Proposes a command, and wakes the requests that wait for the locks it released.
+    async fn propose_locking(
+        &self,
+        to: &Destination,
+        command: Locking,
     ) -> Result<Answer, ServeError> {
-        if let Locking::Lock { owner, claims } | Locking::TryLock { owner, claims } = &mut command
-            && claims.len() > 1
-        {
-            // Each lock holds a copy of the primary key.
-            claims.truncate((CLAIMED_BYTES_MAX / owner.primary.len().max(1)).max(1));
-            claims.truncate(self.count_fitting_claims(claims).await?);
-        }
-        if let Locking::Prepare(locks) | Locking::PrepareAt(_, locks) = &command {
-            self.await_range_deletes(locks, to.deadline).await?;
-        }
         let operation = Operation::Locking(command.clone());
         let Reply::Locking(answer) = self.execute_write(to, operation).await? else {
             unreachable!("a command about locks is answered in kind");

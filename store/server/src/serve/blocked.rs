@@ -20,7 +20,7 @@ use super::lock_waits::{LockWait, LockWaits, WaitTicket};
 use super::routing::{RegionError, Target};
 
 /// Interval at which a waiter polls the lock if it is not woken.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A waiter is refused this long before its deadline, because a write proposed later would end as
 /// undetermined.

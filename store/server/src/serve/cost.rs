@@ -17,7 +17,7 @@ struct NeedsPool;
 
 impl Calls {
     /// Returns the bytes that applying an operation takes beyond its entry, and refuses it above the limit.
-    pub(super) async fn measure(&self, operation: &Operation) -> Result<usize, ServeError> {
+    pub(crate) async fn measure(&self, operation: &Operation) -> Result<usize, ServeError> {
         let (snapshot, mut lookups) = (self.shared.platform.lsm().snapshot(), 0);
         let in_memory = cost::applied_bytes(operation, |key| {
             lookups += 1;

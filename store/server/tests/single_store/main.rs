@@ -5,6 +5,7 @@ mod batch;
 mod checks;
 mod keyspaces;
 mod load;
+mod locks;
 mod metrics;
 mod placement;
 mod ranges;

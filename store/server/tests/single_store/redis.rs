@@ -95,6 +95,7 @@ impl Redis {
         let request = RawLockingRequest {
             context: self.running.context(command.keys()[0]),
             command: Operation::Locking(command).encode(),
+            ..RawLockingRequest::default()
         };
         let response = self.running.own.clone().raw_locking(request).await;
         Answer::decode(&response.expect("answered").into_inner().answer).expect("an answer")
