@@ -29,7 +29,8 @@ use tinykv_process::cpu::CpuCounters;
 use tinykv_process::identity::Registrations;
 use tinykv_process::process::Stop;
 use tinykv_proto::store::{
-    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+    RawLockingRequest, RawLockingResponse, RawReadStoredRequest, RawReadStoredResponse,
+    RawUnitsRequest, RawUnitsResponse, RawValidateRequest, RawValidateResponse,
 };
 use tinykv_proto::{metapb, pdpb, placement, tikvpb};
 use tinykv_raft::{GroupId, PeerId};
@@ -250,6 +251,27 @@ pub trait ClusterCalls {
         request: RawUnitsRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawUnitsResponse>>;
+    /// Like `call_raw_leader`, but reads values with their stamps.
+    fn read_stored(
+        &self,
+        key: Bytes,
+        request: RawReadStoredRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawReadStoredResponse>>;
+    /// Validates stamps at the replica on `store`, or else at the leader.
+    fn validate_at(
+        &self,
+        store: StoreId,
+        key: Bytes,
+        request: RawValidateRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawValidateResponse>>;
+    /// Returns how many of these sorted raw keys lie in each of their regions. The result may be outdated.
+    fn count_by_region(
+        &self,
+        keys: Vec<Bytes>,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<Vec<usize>>>;
     /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
 

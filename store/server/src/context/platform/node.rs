@@ -25,7 +25,8 @@ use tinykv_process::cpu::CpuCounters;
 use tinykv_process::identity::Registrations;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::{
-    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+    RawLockingRequest, RawLockingResponse, RawReadStoredRequest, RawReadStoredResponse,
+    RawUnitsRequest, RawUnitsResponse, RawValidateRequest, RawValidateResponse,
 };
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
@@ -341,6 +342,37 @@ impl ClusterCalls for NodePlatform {
     ) -> PlatformFuture<'_, Option<RawUnitsResponse>> {
         let patience = deadline.saturating_sub(self.env.now());
         Box::pin(self.leaders.fetch_pages(key, request, patience))
+    }
+
+    fn read_stored(
+        &self,
+        key: Bytes,
+        request: RawReadStoredRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawReadStoredResponse>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        Box::pin(self.leaders.read_stored(key, request, patience))
+    }
+
+    fn validate_at(
+        &self,
+        store: StoreId,
+        key: Bytes,
+        request: RawValidateRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawValidateResponse>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        let store = tinykv_client::routing::StoreId(store.0);
+        Box::pin(self.leaders.validate_at(store, key, request, patience))
+    }
+
+    fn count_by_region(
+        &self,
+        keys: Vec<Bytes>,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<Vec<usize>>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        Box::pin(self.leaders.count_by_region(keys, patience))
     }
 
     fn follow_state(&self, mark: pdpb::StateMark) {
