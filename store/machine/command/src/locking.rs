@@ -3,10 +3,11 @@
 //!
 //! Raw keys have no versions, so this is two-phase locking with a two-phase commit. A coordinator:
 //!
-//! 1. locks all keys in ascending order, which prevents deadlocks, and reads them. The lowest key
-//!    is the *primary* and holds the transaction's [`Record`];
+//! 1. [opens](Locking::Open) the transaction's [`Record`] at a *primary* key, and then locks and reads
+//!    the keys of all regions at once. Leaders prevent deadlocks by the ages of transactions, which are
+//!    not in the log;
 //! 2. executes the steps, and *prepares* each lock with the pending write;
-//! 3. commits the record, which decides the transaction;
+//! 3. [commits](Locking::Commit) the record with the list of its keys, which decides the transaction;
 //! 4. finishes the locks, and removes the record.
 //!
 //! A transaction without a record is over: it was rolled back, or all its locks are finished.
@@ -20,10 +21,9 @@
 //! values, which makes that transaction fail at step 2. If an older leader did not wait, the deletion
 //! is ordered after any transaction that has prepared its lock.
 //!
-//! Redis commands and scripts discover keys while they run. Their transaction [opens](Locking::Open) a
-//! record without keys, takes late keys [without waiting](Locking::TryLock), and lists its keys when it
-//! [commits](Locking::Commit). A record blocks only a transaction that holds no lock yet, so its
-//! primary need not be the lowest key.
+//! Redis commands and scripts discover keys while they run, and repeat the locking for those. A record
+//! blocks only a transaction that holds no lock yet, so any key can be the primary. Coordinators of 0.1.5
+//! lock in ascending order instead, and [begin](Locking::Begin) a raw transaction with its first locks.
 //!
 //! Keys in this module are user keys in ascending order. A region processes the leading keys that
 //! are within its range.

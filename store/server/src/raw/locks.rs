@@ -2,9 +2,13 @@
 //!
 //! The store that receives the client's request is the [`coordinator`]. If it crashes, the
 //! [`sweeper`] on the store that leads the primary key's region ends the transaction. Both reach
-//! the regions through [`Participants`].
+//! the regions through [`Participants`]. The coordinators of raw transactions and of units hold their locks
+//! in a [`LockSet`]. They ask all regions at once (`parts`), also for `reads` that take no locks.
 
 pub(crate) mod coordinator;
+mod lock_set;
+mod parts;
+mod reads;
 mod span;
 pub(crate) mod sweeper;
 
@@ -25,12 +29,17 @@ use tinykv_proto::store::{RawLockingRequest, RawUnitsRequest};
 use tinykv_types::call::{Request, Response};
 
 use super::RawService;
+use super::contention::{Age, LockingOutcome};
 use crate::context::platform::Platform;
 use crate::serve::ServeError;
 use crate::serve::routing::RegionError;
 
+pub(crate) use lock_set::{Acquired, Grant, LockSet};
+pub(crate) use parts::Limits;
+pub(crate) use reads::{Read, Reads};
+
 /// Maximum number of regions that one transaction contacts concurrently.
-const REGIONS_AT_ONCE: usize = 16;
+const REGIONS_AT_ONCE: usize = 256;
 
 /// Maximum number of keys in one command. A copy step has two.
 pub(crate) const KEYS_MAX: usize = 2 * STEPS_MAX;
@@ -55,7 +64,17 @@ pub(crate) const LOCK_LOST: RegionError = RegionError::Busy {
 /// allows.
 pub(crate) type ActiveTransactions = Arc<Mutex<BTreeMap<Owner, Duration>>>;
 
+/// The parts of a request for locks that only its leader needs, and that are not in the log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Terms {
+    /// The transaction's age. A coordinator of 0.1.5 gives none.
+    pub(super) age: Option<Age>,
+    /// The size of the values that the command may load. If the first exceeds it, the answer is `TooLong`.
+    pub(super) bytes_max: Option<usize>,
+}
+
 /// Sends commands to the leaders of a transaction's keys.
+#[derive(Clone)]
 pub(crate) struct Participants {
     pub(crate) platform: Arc<dyn Platform>,
     /// Serves the regions that this store leads, without a network call.
@@ -70,8 +89,16 @@ impl Participants {
     /// Sends a command to the region that contains its first key. After an error, the command may
     /// still have been applied.
     pub(crate) async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
-        match self.call_locally(&command).await {
-            Some(Ok(answer)) => return Ok(answer),
+        match self.send(command, Terms::default()).await? {
+            LockingOutcome::Answered(answer) => Ok(answer),
+            LockingOutcome::Waiting(_) | LockingOutcome::Refused(_) => Err(NO_RESPONSE),
+        }
+    }
+
+    /// Like `call`, for a command that may have an age.
+    async fn send(&self, command: Locking, terms: Terms) -> Result<LockingOutcome, RegionError> {
+        match self.send_locally(&command, terms).await {
+            Some(Ok(outcome)) => return Ok(outcome),
             Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => return Err(full),
             Some(Err(ServeError::Refused(RequestError::TooCostly))) => {
                 return Err(RegionError::Refused { reason: TOO_COSTLY });
@@ -88,22 +115,41 @@ impl Participants {
                 ..Context::default()
             }),
             command: Operation::Locking(command).encode(),
+            age: terms.age.map_or(0, |age| age.0),
+            bytes_max: terms.bytes_max.map_or(0, |bytes| bytes as u64),
         };
         let response = self.platform.call_raw_leader(key, request, self.deadline);
-        let answer = response.await.ok_or(NO_RESPONSE)?.answer;
-        Answer::decode(&answer).map_err(|_| NO_RESPONSE)
+        let response = response.await.ok_or(NO_RESPONSE)?;
+        if response.contended_key.is_empty() {
+            let answer = Answer::decode(&response.answer).map_err(|_| NO_RESPONSE)?;
+            Ok(LockingOutcome::Answered(answer))
+        } else if response.may_wait {
+            Ok(LockingOutcome::Waiting(response.contended_key))
+        } else {
+            Ok(LockingOutcome::Refused(response.contended_key))
+        }
     }
 
     /// Executes a command at most once. Returns `None` unless this store leads its region.
-    async fn call_locally(&self, command: &Locking) -> Option<Result<Answer, ServeError>> {
-        Box::pin(self.own.as_ref()?.execute_locking_if_leader(command, self)).await
+    async fn send_locally(
+        &self,
+        command: &Locking,
+        terms: Terms,
+    ) -> Option<Result<LockingOutcome, ServeError>> {
+        let own = self.own.as_ref()?;
+        Box::pin(own.execute_locking_if_leader(command, terms, self)).await
+    }
+
+    /// Returns the store of a coordinator.
+    fn coordinator(&self) -> &RawService {
+        self.own.as_ref().expect("only the sweeper has no store")
     }
 
     /// Sends a request that only reads to the region that contains `key`.
     pub(crate) async fn ask(&self, key: &Bytes, request: Request) -> Result<Response, RegionError> {
         let request = RawUnitsRequest {
-            context: None,
             request: request.encode(),
+            ..RawUnitsRequest::default()
         };
         let response = self
             .platform

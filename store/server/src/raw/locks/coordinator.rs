@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::locking::{
-    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
-};
+use tinykv_command::locking::{Answer, Claim, Intent, Locking, Preparation, Serial, Status};
 use tinykv_command::paged::PagedString;
 use tinykv_command::steps::{StepList, StepsOutcome};
-use tinykv_command::value::{PlacementTime, ValueError};
+use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_machine::apply::{execute_steps, find_wrong_type, skip_unread_pages};
 use tinykv_machine::cost;
 use tinykv_machine::limits::{ANSWER_BYTES_MAX, RequestError};
@@ -18,10 +16,13 @@ use tinykv_types::call::{Fetch, Request, Response};
 use tokio::sync::oneshot;
 
 use super::{
-    ActiveTransactions, FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks,
+    Acquired, FINISH_TIME_MAX, Grant, LOCK_LOST, Limits, LockSet, NO_RESPONSE, Participants, Terms,
+    fitting_locks,
 };
+use crate::raw::contention::LockingOutcome;
 use crate::serve::ServeError;
 use crate::serve::admission::memory::CallMemory;
+use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
@@ -38,84 +39,65 @@ const NOT_COMMITTED: RegionError = RegionError::Busy {
 /// other regions locked.
 const BYTES_PER_SECOND_MIN: usize = 128 << 10;
 
+/// Additional lifetime of a transaction for each key, since a pass may lock or prepare only few.
+const LIFETIME_PER_KEY: Duration = Duration::from_millis(5);
+
 struct Coordinator {
     participants: Participants,
-    coordinated: ActiveTransactions,
-    /// The transaction's identity, known once its record is written.
-    owner: Option<Owner>,
-    /// The last known status of the record.
+    locks: LockSet,
+    /// `Over` until a commit is sent, `Open` while its outcome is unknown, and then the outcome.
     status: Status,
-    /// The acquired locks, grouped by the region that granted them.
-    locks: Vec<Vec<Preparation>>,
-    /// The keys that are not known to be locked.
-    claims: Vec<Claim>,
 }
 
-/// Executes a transaction, sends its outcome as soon as it is decided, and then releases the locks.
+/// The keys of a transaction, as they were read under their locks.
+#[derive(Default)]
+struct Locked {
+    serials: BTreeMap<Bytes, Serial>,
+    values: BTreeMap<Bytes, StoredValue>,
+    /// The size of the payloads.
+    bytes: usize,
+    /// The latest time of the keys' regions.
+    time: PlacementTime,
+}
+
+/// Executes a transaction whose lowest key is in the region of `to`. It sends the outcome as soon as that is
+/// decided, and then releases the locks.
 pub(crate) async fn run(
     participants: Participants,
-    coordinated: ActiveTransactions,
+    to: Destination,
     transaction: StepList,
     now: PlacementTime,
     memory: CallMemory,
     tell: oneshot::Sender<Result<StepsOutcome, ServeError>>,
 ) {
     let mut coordinator = Coordinator {
+        locks: LockSet::new(participants.coordinator()),
         participants,
-        coordinated,
-        owner: None,
-        status: Status::Open,
-        locks: Vec::new(),
-        claims: transaction.claims(),
+        status: Status::Over,
     };
-    let _client_is_gone = tell.send(coordinator.decide(transaction, now, memory).await);
+    let _client_is_gone = tell.send(coordinator.decide(&to, transaction, now, memory).await);
     coordinator.release().await;
 }
 
 impl Coordinator {
     async fn decide(
         &mut self,
+        to: &Destination,
         transaction: StepList,
-        mut now: PlacementTime,
+        now: PlacementTime,
         memory: CallMemory,
     ) -> Result<StepsOutcome, ServeError> {
-        let (mut values, mut bytes) = (BTreeMap::new(), 0);
-        while !self.claims.is_empty() {
-            let claims = self.claims.clone();
-            let command = match self.owner.clone() {
-                Some(owner) => Locking::Lock { owner, claims },
-                None => Locking::Begin {
-                    nonce: self.participants.platform.env().random_u64(),
-                    claims,
-                },
-            };
-            let found = match self.participants.call(command).await? {
-                Answer::Locked { owner, time, found }
-                    if (1..=self.claims.len()).contains(&found.len()) =>
-                {
-                    (self.owner, now) = (Some(owner), now.max(time));
-                    found
-                }
-                Answer::TooLong => return Ok(StepsOutcome::TooLong),
-                _ => return Err(NO_RESPONSE.into()),
-            };
-            let mut locks = Vec::with_capacity(found.len());
-            for (Claim { key, .. }, (serial, value)) in self.claims.drain(..found.len()).zip(found)
-            {
-                bytes += value.as_ref().map_or(0, |value| value.payload.len());
-                values.extend(value.map(|value| (key.clone(), value)));
-                locks.push(Preparation {
-                    key,
-                    serial,
-                    intent: Intent::Keep,
-                });
-            }
-            self.locks.push(locks);
-            if bytes > ANSWER_BYTES_MAX {
+        let Locked {
+            serials,
+            mut values,
+            mut bytes,
+            time,
+        } = match self.lock(to, transaction.claims(), &memory).await {
+            Err(ServeError::Refused(RequestError::AnswerTooLong)) => {
                 return Ok(StepsOutcome::TooLong);
             }
-            memory.require(bytes)?;
-        }
+            locked => locked?,
+        };
         if let Some(kind) = find_wrong_type(&transaction, &values) {
             return Err(RequestError::WrongType(kind).into());
         }
@@ -132,11 +114,46 @@ impl Coordinator {
         // A committed transaction must be finished, so its writes are limited here and not when they are proposed.
         let lengths = values.iter().map(|(key, value)| (key, value.payload.len()));
         cost::check(cost::produced_bytes(&transaction, lengths.collect()))?;
-        let (transacted, writes) = execute_steps(transaction, values, now);
+        let (transacted, writes) = execute_steps(transaction, values, now.max(time));
         if let StepsOutcome::Done(_) = transacted {
-            self.commit(&writes).await?;
+            self.commit(serials, &writes).await?;
         }
         Ok(transacted)
+    }
+
+    /// Locks and reads all keys, in as many attempts as older transactions make necessary.
+    async fn lock(
+        &mut self,
+        to: &Destination,
+        claims: Vec<Claim>,
+        memory: &CallMemory,
+    ) -> Result<Locked, ServeError> {
+        // Transactions with the same lowest key queue for its record, which is cheaper than a refusal. One
+        // that was refused does not queue again. Each lock holds a copy of that key.
+        let lowest = claims[0].key.clone();
+        cost::check(claims.len() * lowest.len())?;
+        let (participants, mut primary) = (&self.participants, lowest.clone());
+        loop {
+            let opened = self
+                .locks
+                .open(participants, primary, lifetime(claims.len(), 0));
+            let mut locked = Locked {
+                time: opened.await?,
+                ..Locked::default()
+            };
+            let on_locked = |grant| locked.add(grant, memory);
+            let acquired =
+                self.locks
+                    .acquire(participants, claims.clone(), Limits::default(), on_locked);
+            match acquired.await? {
+                Acquired::All => return Ok(locked),
+                Acquired::Refused => {
+                    primary = participants.coordinator().primary_beside(to, &lowest)?
+                }
+                Acquired::Silent(_) => return Err(NO_RESPONSE.into()),
+                Acquired::TooLong => return Err(RequestError::AnswerTooLong.into()),
+            }
+        }
     }
 
     /// Reads a locked key's paged string from its leader. Preparing the lock later proves that the pages
@@ -154,8 +171,8 @@ impl Coordinator {
                 ahead_bytes: 0,
             });
             let request = RawUnitsRequest {
-                context: None,
                 request: fetch.encode(),
+                ..RawUnitsRequest::default()
             };
             let response = platform.fetch_pages(key.clone(), request, *deadline).await;
             match response.map(|it| Response::decode(&it.response)) {
@@ -172,25 +189,44 @@ impl Coordinator {
 
     /// Prepares the locks and commits the record. A read-only transaction is prepared too, which
     /// proves that it held all its locks at the same time.
-    async fn commit(&mut self, writes: &BTreeMap<Bytes, Option<Bytes>>) -> Result<(), RegionError> {
-        for lock in self.locks.iter_mut().flatten() {
-            if let Some(stored) = writes.get(&lock.key) {
-                lock.intent = stored.clone().map_or(Intent::Delete, Intent::Put);
-            }
-        }
-        if let Some(owner) = &self.owner {
-            let bytes: usize = writes.values().flatten().map(Bytes::len).sum();
-            let extension = Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
-            self.coordinated.lock().insert(owner.clone(), extension);
-        }
+    async fn commit(
+        &mut self,
+        serials: BTreeMap<Bytes, Serial>,
+        writes: &BTreeMap<Bytes, Option<Bytes>>,
+    ) -> Result<(), RegionError> {
+        let owner = self.locks.owner().expect("the keys are locked").clone();
+        let bytes = writes.values().flatten().map(Bytes::len).sum();
+        let extension = lifetime(serials.len(), bytes);
+        let coordinated = &self.participants.coordinator().coordinated;
+        coordinated.lock().insert(owner.clone(), extension);
+
+        let preparation = |key: &Bytes| Preparation {
+            key: key.clone(),
+            serial: serials[key],
+            intent: match writes.get(key) {
+                None => Intent::Keep,
+                Some(None) => Intent::Delete,
+                Some(Some(stored)) => Intent::Put(stored.clone()),
+            },
+        };
+        let groups = self.locks.groups().iter();
+        let groups: Vec<Vec<_>> = groups
+            .map(|keys| keys.iter().map(preparation).collect())
+            .collect();
         let prepare = |locks: &[Preparation]| Locking::Prepare(fitting_locks(locks));
-        self.participants
-            .process_groups(&self.locks, prepare)
-            .await?;
-        if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
-            self.commit_record(owner).await?;
-            self.status = Status::Committed;
+        self.participants.process_groups(&groups, prepare).await?;
+        if writes.is_empty() {
+            return Ok(());
         }
+
+        self.status = Status::Open;
+        let commit = Locking::Commit {
+            owner,
+            keys: serials.into_keys().collect(),
+            receipts: Vec::new(),
+        };
+        self.commit_record(commit).await?;
+        self.status = Status::Committed;
         Ok(())
     }
 
@@ -198,10 +234,13 @@ impl Coordinator {
     ///
     /// A missing record proves a rollback only to the first attempt: after that, the sweeper may have
     /// finished a commit. Calls to other stores are repeated, so the first attempt is always local.
-    async fn commit_record(&self, owner: &Owner) -> Result<(), RegionError> {
-        let commit = Locking::Decide(owner.clone(), Decision::Commit);
-        match self.participants.call_locally(&commit).await {
-            Some(Ok(Answer::Status(Status::Committed))) => Ok(()),
+    async fn commit_record(&self, commit: Locking) -> Result<(), RegionError> {
+        match self
+            .participants
+            .send_locally(&commit, Terms::default())
+            .await
+        {
+            Some(Ok(LockingOutcome::Answered(Answer::Status(Status::Committed)))) => Ok(()),
             Some(Err(
                 ServeError::Region(RegionError::Undetermined { .. }) | ServeError::Storage(_),
             )) => match self.participants.call(commit).await {
@@ -213,12 +252,29 @@ impl Coordinator {
     }
 
     async fn release(mut self) {
-        let Some(owner) = self.owner else { return };
-        self.coordinated.lock().remove(&owner);
-        let keys = |locks: Vec<Preparation>| locks.into_iter().map(|lock| lock.key).collect();
-        let mut groups: Vec<Vec<Bytes>> = self.locks.into_iter().map(keys).collect();
-        groups.push(self.claims.into_iter().map(|claim| claim.key).collect());
         self.participants.deadline = self.participants.platform.now() + FINISH_TIME_MAX;
-        let _left_to_the_sweeper = self.participants.end(&owner, self.status, &groups).await;
+        self.locks.release(&self.participants, self.status).await;
+        self.locks.remove_record(&self.participants).await;
     }
+}
+
+impl Locked {
+    fn add(&mut self, grant: Grant, memory: &CallMemory) -> Result<(), ServeError> {
+        self.time = self.time.max(grant.time);
+        self.serials.insert(grant.key.clone(), grant.serial);
+        if let Some(value) = grant.value {
+            self.bytes += value.payload.len();
+            self.values.insert(grant.key, value);
+        }
+        if self.bytes > ANSWER_BYTES_MAX {
+            return Err(RequestError::AnswerTooLong.into());
+        }
+        memory.require(self.bytes)
+    }
+}
+
+/// Returns the time that the sweeper allows a transaction beyond the usual lifetime.
+fn lifetime(keys: usize, written_bytes: usize) -> Duration {
+    LIFETIME_PER_KEY * keys as u32
+        + Duration::from_secs((written_bytes / BYTES_PER_SECOND_MIN) as u64)
 }
