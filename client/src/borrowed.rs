@@ -53,7 +53,6 @@ variants!(RawClient {
     count_prefix_ref = count_prefix(prefix) -> Result<u64, Error>;
     delete_prefix_ref = delete_prefix(prefix) -> Result<(), RangeError>;
     holder_ref = holder(key) -> Result<Option<Holder>, LockError>;
-    get_many = batch_get(keys) -> Result<Vec<(Bytes, Bytes)>, Error>;
     put_many = batch_put(pairs) -> Result<(), BatchError>;
     delete_many = batch_delete(keys) -> Result<(), BatchError>;
 });

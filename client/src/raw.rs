@@ -4,6 +4,7 @@ mod atomic;
 mod batch;
 mod conditional;
 mod expiry;
+mod many;
 mod range;
 mod scan;
 mod steps;
@@ -249,6 +250,19 @@ impl RawClient {
     pub async fn placement_leader(&self) -> Result<String, Error> {
         let leader = self.driver.placement_leader(self.deadline()).await?;
         Ok(leader.to_string())
+    }
+
+    /// Returns the time on the client's monotonic clock, which the simulator replaces.
+    #[doc(hidden)]
+    pub fn now(&self) -> Duration {
+        self.driver.now()
+    }
+
+    /// Sleeps on the clock of [`RawClient::now`].
+    #[doc(hidden)]
+    pub async fn sleep(&self, time: Duration) {
+        let until = self.driver.deadline_after(time);
+        self.driver.sleep_until(until).await;
     }
 
     /// Makes one call to the region of a key.

@@ -122,6 +122,18 @@ impl RawClient {
 
 /// Multi-key calls.
 impl RawClient {
+    /// See [`crate::RawClient::get_many`].
+    pub fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        let keys = keys
+            .into_iter()
+            .map(|key| Bytes::copy_from_slice(key.as_ref()));
+        let keys = keys.collect();
+        self.call(|client| async move { client.get_atomically(keys).await })
+    }
+
     /// See [`crate::RawClient::batch_get`].
     #[inline]
     pub fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {

@@ -19,30 +19,16 @@ use crate::retry::Target;
 use crate::shell::{PARTS_AT_ONCE, Rpc};
 
 impl RawClient {
-    /// Returns the keys that exist and their values, in key order. A large batch is read in parts, and
-    /// not at one moment.
+    /// Returns the keys that exist and their values, in key order. It takes any number of keys.
+    ///
+    /// It is **not atomic**: it reads in parts, so it can see half of a [`RawClient::write`].
+    /// [`RawClient::get_many`] reads all keys at one moment.
     pub async fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        self.read_parts(keys, READ_BYTES_MAX).await
-    }
-
-    /// Like [`RawClient::batch_get`], but each request is read at one moment. It fails if the response to
-    /// one of them would exceed a store's limit.
-    #[doc(hidden)]
-    pub async fn batch_get_uncut(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        self.read_parts(keys, 0).await
-    }
-
-    /// Reads a batch in responses of about `bytes_max` bytes; 0 means no limit.
-    async fn read_parts(
-        &self,
-        keys: Vec<Bytes>,
-        bytes_max: u32,
-    ) -> Result<Vec<(Bytes, Bytes)>, Error> {
         keys.iter().try_for_each(|key| check_key(key))?;
         let keys = sort_and_deduplicate(keys);
         let request = |keys: &[Bytes]| kvrpcpb::RawBatchGetRequest {
             keys: keys.to_vec(),
-            bytes_max,
+            bytes_max: READ_BYTES_MAX,
             ..Default::default()
         };
         let answers = self

@@ -65,6 +65,7 @@ fn every_call_waits_for_its_result() {
     client.batch_put(all.clone()).expect("put");
     let keys = vec![all[7].0.clone(), bytes("none")];
     assert_eq!(client.batch_get(keys.clone()).expect("get"), all[7..8]);
+    assert_eq!(client.get_many(&keys).expect("get"), all[7..8]);
     let scanned: Result<Vec<_>, _> = client.scan(Scan::default()).collect();
     assert!(scanned.expect("scan") == all, "over several pages");
     let last = Scan {

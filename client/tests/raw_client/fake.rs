@@ -91,6 +91,10 @@ pub(crate) struct World {
     pub(crate) addresses: BTreeMap<u64, String>,
     pub(crate) faults: BTreeMap<u64, VecDeque<Fault>>,
     pub(crate) seen: Vec<Seen>,
+    /// Whether stores give stamps, which those of 0.1.5 do not.
+    pub(crate) gives_stamps: bool,
+    /// For some keys, the number of further validations that find them changed.
+    pub(crate) changes: BTreeMap<Bytes, usize>,
     /// Whether stores support batch streams, the number of streams requested, and the number of
     /// messages received on them.
     pub(crate) knows_streams: bool,

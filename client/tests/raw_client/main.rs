@@ -5,6 +5,7 @@ mod builder;
 mod cancellation;
 mod fake;
 mod in_process;
+mod many;
 mod members;
 mod page;
 mod replicas;

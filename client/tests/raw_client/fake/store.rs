@@ -1,6 +1,9 @@
 //! The fake's stores: the calls that TiKV's protocol lacks.
 
 use bytes::Bytes;
+use tinykv_command::steps::{Step, StepOutcome, StepsOutcome};
+use tinykv_command::value::StoredValue;
+use tinykv_command::{Command, Operation};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_proto::errorpb;
 use tinykv_proto::feed::{ReadFeedRequest, ReadFeedResponse};
@@ -18,6 +21,64 @@ impl Store for Node {
         request: Request<ReadFeedRequest>,
     ) -> Result<Response<ReadFeedResponse>, Status> {
         self.serve_feed(request).await
+    }
+
+    async fn raw_validate(
+        &self,
+        request: Request<pb::RawValidateRequest>,
+    ) -> Result<Response<pb::RawValidateResponse>, Status> {
+        let (it, stamp) = (request.get_ref(), self.stamp());
+        let work = |world: &mut World, region: &Region| {
+            let here = it.keys.iter().take_while(|read| region.contains(&read.key));
+            Vec::from_iter(here.map(|read| {
+                let left = world.changes.entry(read.key.clone()).or_default();
+                let has_changed = *left > 0;
+                *left = left.saturating_sub(1);
+                has_changed || stamp.as_ref() != Some(&read.stamp)
+            }))
+        };
+        let first = [&it.keys[0].key];
+        let served = self.serve_all("validate", &request, it.context.as_ref(), &first, work);
+        let (changed, region_error, error) = fields(served.await?);
+        Ok(Response::new(pb::RawValidateResponse {
+            region_error,
+            error,
+            changed: changed.unwrap_or_default(),
+        }))
+    }
+
+    /// Executes steps that only read.
+    async fn raw_write(
+        &self,
+        request: Request<pb::RawWriteRequest>,
+    ) -> Result<Response<pb::RawWriteResponse>, Status> {
+        let it = request.get_ref();
+        let command = Command::decode(&it.command).expect("a command");
+        let Operation::Steps(list) = command.operation else {
+            panic!("a client sends steps");
+        };
+        assert!(list.only_reads());
+        let work = |world: &mut World, _: &Region| {
+            let read = |step: &Step| StepOutcome {
+                done: true,
+                previous: world.data.get(&step.key).map(|payload| StoredValue {
+                    collection: None,
+                    paged: None,
+                    expires_at: None,
+                    payload: payload.clone(),
+                }),
+                number: 0,
+                text: Bytes::new(),
+            };
+            StepsOutcome::Done(list.steps.iter().map(read).map(Ok).collect()).encode()
+        };
+        let served = self.serve_all("locked_read", &request, it.context.as_ref(), &[], work);
+        let (outcome, region_error, error) = fields(served.await?);
+        Ok(Response::new(pb::RawWriteResponse {
+            region_error,
+            error,
+            outcome: outcome.unwrap_or_default(),
+        }))
     }
 
     /// Counts three keys at a time, so that clients have to resume.

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use tinykv_command::stamp::Stamp;
 use tinykv_proto::kvrpcpb::{self, KvPair};
 use tinykv_proto::tikvpb::tikv_server::Tikv;
 use tinykv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
@@ -31,6 +32,14 @@ pub(super) enum Failure {
 }
 
 impl Node {
+    /// Returns the one stamp that this store gives, if any.
+    pub(super) fn stamp(&self) -> Option<Bytes> {
+        let mut stamp = Stamp::default();
+        stamp.tree.store = self.id;
+        let gives_stamps = self.world.lock().expect("no panic").gives_stamps;
+        gives_stamps.then(|| stamp.encode())
+    }
+
     /// Serves one request: truthfully, or as the next fault says.
     async fn serve<M, T>(
         &self,
@@ -294,6 +303,7 @@ impl Tikv for Node {
             region_error,
             pairs,
             keys_left: 0,
+            stamp: self.stamp().filter(|_| it.wants_stamp).unwrap_or_default(),
         }))
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
-use tinykv_client::{Bytes, LeaderCalls, Options, RawClient, WriteBatch};
+use futures::future::{try_join, try_join_all};
+use tinykv_client::{Bytes, Error, LeaderCalls, Options, RawClient, WriteBatch};
 use tinykv_command::locking::{Answer, Decision, Status};
 use tinykv_harness::abandon::decide_raw;
 
@@ -28,6 +28,31 @@ fn batches_are_atomic_and_dead_coordinators_leave_no_locks() {
                 "{values:?}"
             );
         }
+
+        // Writers with different lowest keys do not queue for a record, so their ages decide.
+        let shared = &keys[7..];
+        let writers = try_join_all((0..8).map(async |writer| {
+            for round in 0..5 {
+                let put = |batch: WriteBatch, key: &Bytes| {
+                    batch.put(key.clone(), format!("{round} {writer}"))
+                };
+                let batch = keys[writer..].iter().fold(WriteBatch::new(), put);
+                client.write(batch).await?;
+            }
+            Ok::<_, Error>(())
+        }));
+        let reader = async {
+            for _ in 0..20 {
+                let found = client.get_many(&keys).await?;
+                let values = Vec::from_iter(found.iter().filter(|it| shared.contains(&it.0)));
+                assert!(values.iter().all(|it| it.1 == values[0].1), "{found:?}");
+                assert_eq!(found.len(), keys.len());
+            }
+            Ok::<_, Error>(())
+        };
+        try_join(writers, reader).await?;
+        let found = client.get_many((0..2_000).map(key)).await?;
+        assert_eq!(found.len(), keys.len());
 
         let long = Bytes::from(vec![7; 8 << 20]);
         let batch = WriteBatch::new().delete(key(0)).put_with_ttl(
