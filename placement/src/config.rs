@@ -11,6 +11,8 @@ use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::settings::CommonArgs;
 use tinykv_raft::PeerId;
 
+use crate::state::FIRST_ID;
+
 /// The default port.
 pub const PORT: u16 = 2379;
 
@@ -47,8 +49,8 @@ pub struct Args {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
 
-    /// All members of the placement driver; give each of them the same list. An empty member joins
-    /// their group, or founds it if all are empty [default: this member alone]
+    /// The members of the placement driver, in any order. An empty member joins their group, or founds
+    /// it if all are empty and have this list. A member with data needs none [default: this member alone]
     #[arg(long, value_name = "NAME=http://HOST:PORT", value_delimiter = ',')]
     pub(crate) initial_cluster: Vec<String>,
 
@@ -100,7 +102,8 @@ impl InitialMember {
     }
 }
 
-/// The members known at startup: the founding members, or those present when this member joined.
+/// The members known at startup: the founding members, or those present when this member joined. A
+/// founder whose flags no longer list the founders knows only itself, and finds the others in its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
     /// Sorted by id.
@@ -108,7 +111,18 @@ pub struct InitialCluster {
     /// The id of this member.
     own: PeerId,
     group: u64,
-    is_founding: bool,
+    origin: Origin,
+}
+
+/// The source of an [`InitialCluster`]'s members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Origin {
+    /// They found the group, or have founded it.
+    Founders,
+    /// They were present when this member joined.
+    Join,
+    /// This member is a founder, and its flags give this other list, or none.
+    ChangedList(Option<Box<InitialCluster>>),
 }
 
 impl Args {
@@ -178,6 +192,15 @@ impl Args {
         Duration::from_millis(self.founding_delay_ms.unwrap_or(default).into())
     }
 
+    /// Returns whether `--initial-cluster` lists only other members, which suits only a member with data.
+    ///
+    /// # Errors
+    /// [`Failure::Configuration`] if the list is invalid.
+    pub(crate) fn lists_only_others(&self) -> Result<bool, Failure> {
+        let by_name = parse_list(&self.initial_cluster)?;
+        Ok(!by_name.is_empty() && !by_name.contains_key(&self.name))
+    }
+
     /// Returns this member's address as listed in `--initial-cluster`.
     fn listed_address(&self) -> Option<String> {
         let entries = self.initial_cluster.iter().map(|entry| parse_entry(entry));
@@ -210,20 +233,7 @@ impl InitialCluster {
         own_address: &str,
         entries: &[String],
     ) -> Result<InitialCluster, Failure> {
-        let mut by_name = BTreeMap::new();
-        for entry in entries {
-            let (name, address) = parse_entry(entry)?;
-            if by_name.values().any(|known| *known == address) {
-                return Err(invalid_initial_cluster(format!(
-                    "the address {address} is listed twice"
-                )));
-            }
-            if by_name.insert(name.clone(), address).is_some() {
-                return Err(invalid_initial_cluster(format!(
-                    "the name {name} is listed twice"
-                )));
-            }
-        }
+        let mut by_name = parse_list(entries)?;
         if entries.is_empty() {
             by_name.insert(own_name.to_owned(), own_address.to_owned());
         }
@@ -236,9 +246,7 @@ impl InitialCluster {
             })
             .collect();
         let Some(own) = members.iter().find(|member| member.name == own_name) else {
-            return Err(invalid_initial_cluster(format!(
-                "this member, {own_name}, is not listed"
-            )));
+            return Err(not_listed(own_name));
         };
         if own.address != own_address {
             return Err(invalid_initial_cluster(format!(
@@ -252,7 +260,7 @@ impl InitialCluster {
             members,
             own,
             group,
-            is_founding: true,
+            origin: Origin::Founders,
         })
     }
 
@@ -263,7 +271,11 @@ impl InitialCluster {
         others: Vec<InitialMember>,
     ) -> InitialCluster {
         // Only the first member of a rebuilt group has no others. It creates its own peer.
-        let is_founding = others.is_empty();
+        let origin = if others.is_empty() {
+            Origin::Founders
+        } else {
+            Origin::Join
+        };
         let id = own.id;
         let mut members = others;
         members.push(own);
@@ -272,15 +284,33 @@ impl InitialCluster {
             members,
             own: id,
             group,
-            is_founding,
+            origin,
         }
     }
 
-    /// Drops the members that were listed after the founding of the group with fingerprint `group`.
-    /// The list stays as it is if no part of it has that fingerprint.
-    pub(crate) fn without_later_members(self, group: u64) -> InitialCluster {
+    /// Creates the member list for a founder of the group with fingerprint `group`, whose flags do not
+    /// list the founders. `listed` is their list, if it has this member.
+    pub(crate) fn with_changed_list(
+        group: u64,
+        own: InitialMember,
+        listed: Option<InitialCluster>,
+    ) -> InitialCluster {
+        InitialCluster {
+            own: own.id,
+            members: vec![own],
+            group,
+            origin: Origin::ChangedList(listed.map(Box::new)),
+        }
+    }
+
+    /// Returns the part of this list that founded the group with fingerprint `group`, if it has all
+    /// founders at their first addresses and this member is one of them.
+    pub(crate) fn founders(&self, group: u64) -> Option<InitialCluster> {
+        if self.group == group {
+            return Some(self.clone());
+        }
         let mut subsets = 1..1_u32 << self.members.len().min(SEARCHED_MAX);
-        let founders = subsets.find_map(|subset| {
+        subsets.find_map(|subset| {
             let listed = (0..SEARCHED_MAX).zip(&self.members);
             let chosen = listed.filter(|(bit, _)| subset & (1 << bit) != 0);
             let ranked = (1..).zip(chosen).map(|(rank, (_, member))| InitialMember {
@@ -296,15 +326,36 @@ impl InitialCluster {
                 members,
                 own,
                 group,
-                ..self
+                origin: Origin::Founders,
             })
-        });
-        founders.unwrap_or(self)
+        })
     }
 
-    /// Returns whether this member is a founding member of the group.
+    /// Returns whether [`InitialCluster::members`] are the founders, with this member among them.
     pub fn is_founding(&self) -> bool {
-        self.is_founding
+        self.origin == Origin::Founders
+    }
+
+    /// Returns whether this member is a founder whose flags do not list the founders.
+    pub(crate) fn has_changed_list(&self) -> bool {
+        matches!(self.origin, Origin::ChangedList(_))
+    }
+
+    /// Returns the list of such a founder. Its ids are only ranks, and its fingerprint is not the group's.
+    pub(crate) fn changed_list(&self) -> Option<&InitialCluster> {
+        match &self.origin {
+            Origin::ChangedList(listed) => listed.as_deref(),
+            Origin::Founders | Origin::Join => None,
+        }
+    }
+
+    /// Returns the address that a changed list gives to a founder. It wins over the registered one,
+    /// because founders that have all moved must elect a leader before they can register.
+    pub(crate) fn listed_address(&self, id: PeerId, name: &str) -> Option<&str> {
+        // A later member may have a founder's name at another address.
+        let listed = self.changed_list().filter(|_| id.0 < FIRST_ID)?;
+        let member = listed.members.iter().find(|it| it.name == name)?;
+        Some(&member.address)
     }
 
     /// Returns all members, sorted by id.
@@ -350,6 +401,25 @@ fn parse_label(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// Returns the addresses of `NAME=http://HOST:PORT` entries by name.
+fn parse_list(entries: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+    let mut by_name = BTreeMap::new();
+    for entry in entries {
+        let (name, address) = parse_entry(entry)?;
+        if by_name.values().any(|known| *known == address) {
+            return Err(invalid_initial_cluster(format!(
+                "the address {address} is listed twice"
+            )));
+        }
+        if by_name.insert(name.clone(), address).is_some() {
+            return Err(invalid_initial_cluster(format!(
+                "the name {name} is listed twice"
+            )));
+        }
+    }
+    Ok(by_name)
+}
+
 fn parse_entry(entry: &str) -> Result<(String, String), Failure> {
     let expected = || invalid_initial_cluster(format!("`{entry}` is not NAME=http://HOST:PORT"));
     let (name, url) = entry.split_once('=').ok_or_else(expected)?;
@@ -373,6 +443,11 @@ pub(crate) fn check_address(address: &str, flag: &str) -> Result<(), Failure> {
             "invalid address `{address}` in {flag}: expected HOST:PORT"
         )))
     }
+}
+
+/// Returns the failure for a list that lacks this member.
+pub(crate) fn not_listed(name: &str) -> Failure {
+    invalid_initial_cluster(format!("this member, {name}, is not listed"))
 }
 
 fn invalid_initial_cluster(what: String) -> Failure {

@@ -38,7 +38,7 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 use tonic::transport::Endpoint;
 
-use crate::config::{Args, InitialCluster, InitialMember};
+use crate::config::{Args, InitialCluster, InitialMember, not_listed};
 use crate::core::{Core, CoreParts};
 use crate::machine::{Machine, SharedState};
 use crate::members::discovery::Discovery;
@@ -80,7 +80,7 @@ impl Member {
         let (address, security) = (args.listen_address()?, &args.common.security);
         security.check_listen_address("--addr", address)?;
         let listener = Listener::bind(address).await?;
-        let founders = founders(args, &listener)?;
+        let listed = listed_members(args, &listener)?;
         let env: Arc<dyn Env> = OsEnv::shared();
         let mut dir = DataDir::open(Arc::clone(&env), &args.data_dir, Role::Placement)?;
         let guard = Guard::open(security, &credentials, dir.files(), [args.addr])?;
@@ -91,7 +91,7 @@ impl Member {
         let known_members = KnownMembers::open(dir.files())?;
         let known_members = Arc::new(known_members);
         let (server, cluster) =
-            find_cluster(args, founders, listener, &dir, &known_members, &credentials).await?;
+            find_cluster(args, listed, listener, &dir, &known_members, &credentials).await?;
         check_addresses(&cluster)?;
         let identity = match dir.identity() {
             Some(identity) => identity,
@@ -342,10 +342,9 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the founding members from the arguments, or `None` if `--join` is given. They apply only
-/// if the data directory does not record a join.
-fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, Failure> {
-    if args.join_addresses()?.is_empty() {
+/// Returns the listed members, or `None` if `--join` is given or the list lacks this member.
+fn listed_members(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, Failure> {
+    if args.join_addresses()?.is_empty() && !args.lists_only_others()? {
         args.initial_cluster(listener.address()).map(Some)
     } else {
         Ok(None)
@@ -365,9 +364,10 @@ async fn find_cluster(
     let name = &args.name;
     let (joined, contacts) = (known_members.joined(), args.join_addresses()?);
     let has_joined = joined.is_some();
-    let listed = match choose_start(listed, &address, dir.identity(), joined, dir.path())? {
+    let listed = match choose_start(listed, name, &address, dir.identity(), joined, dir.path())? {
         StartMode::Resume(cluster) => return Ok((listener.start(), cluster)),
         StartMode::Discover(listed) => listed,
+        StartMode::Join if contacts.is_empty() => return Err(not_listed(name)),
         StartMode::Join => {
             let server = listener.start();
             let admission = join_with_retries(name, &address, &contacts, credentials).await?;

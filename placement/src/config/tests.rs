@@ -121,9 +121,6 @@ fn the_advertised_address_is_never_a_wildcard() {
 fn a_founder_keeps_its_id_and_group_when_the_list_grows() {
     let founders = parse("d", "h:4", &["b=h:2", "d=h:4"]).expect("good");
     let grown = parse("d", "h:4", &["a=h:1", "b=h:2", "c=h:3", "d=h:4"]).expect("good");
-    assert_eq!(grown.clone().without_later_members(7), grown);
-    assert_eq!(
-        grown.without_later_members(founders.fingerprint()),
-        founders
-    );
+    assert_eq!(grown.founders(7), None);
+    assert_eq!(grown.founders(founders.fingerprint()), Some(founders));
 }

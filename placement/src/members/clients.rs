@@ -1,6 +1,6 @@
 //! RPC clients for calls to the other members outside of Raft.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::PeerId;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::known::KnownMembers;
 use crate::config::{InitialCluster, InitialMember};
 use crate::group::Group;
 use crate::readiness::SupportedVersions;
-use crate::state::MemberRecord;
+use crate::state::{MemberRecord, State};
 
 /// Delay between two rounds of greetings. With their timeout, it is below the default founding delay.
 const GREETING_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,12 +29,9 @@ const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Clients of the other members.
 pub(crate) struct MemberClients {
-    /// The group's fingerprint.
-    fingerprint: u64,
+    /// The members known at startup.
+    cluster: InitialCluster,
     own: PeerId,
-    own_url: String,
-    /// The other members known at startup.
-    initial: BTreeMap<PeerId, InitialMember>,
     /// Provides the members that joined later, through the replicated state.
     group: Group,
     /// Provides the members that joined later, until the replicated state has arrived.
@@ -49,13 +46,9 @@ impl MemberClients {
         group: Group,
         known_members: Arc<KnownMembers>,
     ) -> MemberClients {
-        let own = cluster.own_member().id;
-        let others = cluster.members().iter().filter(|member| member.id != own);
         MemberClients {
-            fingerprint: cluster.fingerprint(),
-            own,
-            own_url: cluster.own_member().url(),
-            initial: others.map(|member| (member.id, member.clone())).collect(),
+            cluster: cluster.clone(),
+            own: cluster.own_member().id,
             group,
             known_members,
         }
@@ -63,12 +56,19 @@ impl MemberClients {
 
     /// Returns the group's fingerprint.
     pub(crate) fn fingerprint(&self) -> u64 {
-        self.fingerprint
+        self.cluster.fingerprint()
+    }
+
+    /// Returns the fingerprint of a founder's changed list. A founder that runs 0.1.5 with the same list
+    /// uses it in place of the group's.
+    pub(crate) fn listed_fingerprint(&self) -> Option<u64> {
+        self.cluster.changed_list().map(InitialCluster::fingerprint)
     }
 
     /// Returns the ids of the other members known at startup.
     pub(crate) fn initial_ids(&self) -> impl Iterator<Item = PeerId> {
-        self.initial.keys().copied()
+        let ids = self.cluster.members().iter().map(|it| it.id);
+        ids.filter(|id| *id != self.own)
     }
 
     /// Returns the ids of the other members from all sources.
@@ -92,10 +92,23 @@ impl MemberClients {
         self.url(member).is_some()
     }
 
+    /// Returns the URL that the flags or the join response give to a member, which may be this one.
+    pub(crate) fn configured_url(&self, member: PeerId, state: &State) -> Option<String> {
+        self.initial(member).map(InitialMember::url).or_else(|| {
+            let name = &state.members().get(&member)?.name;
+            let address = self.cluster.listed_address(member, name)?;
+            Some(format!("http://{address}"))
+        })
+    }
+
+    fn initial(&self, member: PeerId) -> Option<&InitialMember> {
+        self.cluster.members().iter().find(|it| it.id == member)
+    }
+
     fn url(&self, member: PeerId) -> Option<String> {
         let state = self.group.state().read();
         let registered = state.members().get(&member).map(|it| it.url.clone());
-        let configured = self.initial.get(&member).map(InitialMember::url);
+        let configured = self.configured_url(member, &state);
         // A member that has moved cannot register its address until the cluster is raised.
         let known = if state.awaits_raise() {
             configured.or(registered)
@@ -110,8 +123,7 @@ impl MemberClients {
     fn name(&self, member: PeerId) -> Option<String> {
         let state = self.group.state().read();
         let initial = self
-            .initial
-            .get(&member)
+            .initial(member)
             .filter(|_| !state.has_removed_member(member));
         let name = state.members().get(&member).map(|it| &it.name);
         name.or(initial.map(|it| &it.name)).cloned()
@@ -145,6 +157,23 @@ impl MemberClients {
         answer.unwrap_or_else(|| Err(Status::deadline_exceeded("no answer in time")))
     }
 
+    /// Like [`MemberClients::call`], for a request with the group's fingerprint. A member that refuses it
+    /// is asked again with [`MemberClients::listed_fingerprint`].
+    async fn call_in_group<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        member: PeerId,
+        limit: Duration,
+        call: impl Fn(&str, u64) -> F,
+    ) -> Result<T, Status> {
+        let group = self.fingerprint();
+        let refusal = match self.call(member, limit, |url| call(url, group)).await {
+            Err(status) if status.code() == Code::FailedPrecondition => status,
+            answer => return answer,
+        };
+        let listed = self.listed_fingerprint().ok_or(refusal)?;
+        self.call(member, limit, |url| call(url, listed)).await
+    }
+
     /// Requests a member's identity. Fails quickly if the member is not running.
     pub(crate) async fn greet(&self, member: PeerId) -> Result<GreetResponse, Status> {
         self.greet_within(member, 0, GREETING_TIME_MAX).await
@@ -173,20 +202,26 @@ impl MemberClients {
         limit: Duration,
     ) -> Result<GreetResponse, Status> {
         let request = GreetRequest {
-            group: self.fingerprint,
+            group: self.fingerprint(),
             from: self.own.0,
             to: member.0,
             cluster_version_wanted,
             to_name: self.name(member).unwrap_or_default(),
             from_url: if self.known_members.has_participated() {
-                self.own_url.clone()
+                self.cluster.own_member().url()
             } else {
                 String::new()
             },
         };
         let platform = self.group.platform();
-        self.call(member, limit, |url| platform.greet(member, url, request))
-            .await
+        self.call_in_group(member, limit, |url, group| {
+            let request = GreetRequest {
+                group,
+                ..request.clone()
+            };
+            platform.greet(member, url, request)
+        })
+        .await
     }
 
     /// Forwards a join request to another member.
@@ -212,7 +247,7 @@ impl MemberClients {
         cluster_version_max: u32,
     ) -> Result<RegisterResponse, Status> {
         let request = RegisterRequest {
-            group: self.fingerprint,
+            group: self.fingerprint(),
             member_id: record.id.0,
             name: record.name.clone(),
             url: record.url.clone(),
@@ -222,7 +257,11 @@ impl MemberClients {
             starts: starts.to_proto(),
         };
         let platform = self.group.platform();
-        self.call(leader, REGISTRATION_TIME_MAX, |url| {
+        self.call_in_group(leader, REGISTRATION_TIME_MAX, |url, group| {
+            let request = RegisterRequest {
+                group,
+                ..request.clone()
+            };
             platform.register(leader, url, request)
         })
         .await

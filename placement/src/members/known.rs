@@ -148,11 +148,20 @@ impl KnownMembers {
     /// [`Failure::Storage`] if the directory may not participate again.
     pub fn check_log(&self, is_empty: bool, cluster: &InitialCluster) -> Result<(), Failure> {
         let known = self.known.lock();
+        let dir = self.files.dir().display();
+        let listed = cluster.changed_list().unwrap_or(cluster);
         let lost = match is_empty {
             true if known.took_part => "log",
+            // Its peer can only be created from the list of all founders.
+            true if cluster.has_changed_list() => {
+                return Err(Failure::storage(format!(
+                    "the data directory {dir} has begun to found a group with other members or \
+                     addresses: give the --initial-cluster and --addr of its first start"
+                )));
+            }
             // A member records the others before it creates its peer.
             false
-                if cluster.members().len() > 1
+                if listed.members().len() > 1
                     && !known.took_part
                     && known.incarnations.is_empty() =>
             {
@@ -160,7 +169,6 @@ impl KnownMembers {
             }
             _ => return Ok(()),
         };
-        let dir = self.files.dir().display();
         Err(lost_part(&format_args!(
             "the data directory {dir} has lost its {lost}"
         )))

@@ -19,6 +19,7 @@ use tinykv_replica::BirthParams;
 
 use super::clients::MemberClients;
 use super::known::KnownMembers;
+use super::start::other_owner;
 use crate::group::Group;
 use crate::state::{Command, MemberRecord, Refusal, Reply};
 use crate::succession::Succession;
@@ -189,6 +190,13 @@ impl Registration {
         is_copied.then(|| known.copy_refusal())
     }
 
+    /// Returns the reason for a refusal if the directory has registered under another name.
+    fn detect_other_name(&self) -> Option<String> {
+        let state = self.group.state().read();
+        let known = state.members().get(&self.record.id)?;
+        (known.name != self.record.name).then(|| other_owner(&known.name, &self.record.name))
+    }
+
     fn refusal_failure(&self, why: &dyn Display) -> Failure {
         let dir = self.data_dir.display();
         Failure::storage(format!("the data directory {dir} is refused: {why}"))
@@ -291,6 +299,9 @@ impl Registration {
 
     /// Makes one attempt to register.
     async fn try_to_register(&self) -> Attempt {
+        if let Some(reason) = self.detect_other_name() {
+            return Attempt::Refused(reason);
+        }
         let known_leader = self.group.known_leader();
         if known_leader.leads {
             let is_leaving = || self.group.state().read().has_removed_member(self.record.id);

@@ -47,7 +47,10 @@ impl MemberResolver {
                 process,
             });
         }
-        let of_state = registered.map(|record| (record.url.clone(), record.incarnation));
+        let of_state = registered.map(|record| {
+            let listed = self.cluster.listed_address(id, &record.name);
+            (listed.unwrap_or(&record.url).to_owned(), record.incarnation)
+        });
         let told = || self.known_members.listed_member(id);
         let (url, incarnation) = of_state.or_else(|| {
             let named = told()?;

@@ -49,7 +49,9 @@ impl placement::members_server::Members for Service {
             asker_incarnation: known.unwrap_or(0),
             leads,
             time_ms,
-            has_data: group.state().read().cluster_id().is_some(),
+            // After a restart, the state is empty until the log has been applied.
+            has_data: self.shared.known_members.has_participated()
+                || group.state().read().cluster_id().is_some(),
             cluster_version_max: versions.known,
             cluster_version_required: versions.required,
             labels: labels_to_proto(leader_loop.labels.iter()),
@@ -165,7 +167,8 @@ impl Service {
     }
 
     fn check_group(&self, group: u64) -> Result<(), Status> {
-        if group == self.shared.member_clients.fingerprint() {
+        let clients = &self.shared.member_clients;
+        if group == clients.fingerprint() || Some(group) == clients.listed_fingerprint() {
             return Ok(());
         }
         Err(Status::failed_precondition(

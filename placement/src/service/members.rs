@@ -71,10 +71,10 @@ impl Service {
         let came = state.members().values().filter(|it| !it.is_invited());
         for member in came {
             // A member that has moved cannot register its address until the cluster is raised.
-            if !state.awaits_raise() || !members.contains_key(&member.id) {
-                let url = member.url.clone();
-                members.insert(member.id, member_to_proto(member.id, &member.name, url));
-            }
+            let configured = self.shared.member_clients.configured_url(member.id, &state);
+            let url = configured.filter(|_| state.awaits_raise());
+            let url = url.unwrap_or_else(|| member.url.clone());
+            members.insert(member.id, member_to_proto(member.id, &member.name, url));
         }
         members.into_values().collect()
     }

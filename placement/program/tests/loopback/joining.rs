@@ -17,6 +17,9 @@ use super::cluster::{directory, eventually};
 use super::members::free_addresses;
 use super::processes::{client, ended, get_members};
 
+/// A way to start the member of a name.
+type Launch<'a> = &'a dyn Fn(&mut Group, &str);
+
 /// Processes of one group, by name.
 struct Group {
     /// Name, address, directory, process.
@@ -24,7 +27,7 @@ struct Group {
     ids: BTreeSet<u64>,
 }
 
-fn command(name: &str, address: &str, data: &Path, others: &[&str]) -> Command {
+pub(crate) fn command(name: &str, address: &str, data: &Path, others: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tinykv-placement"));
     command
         .args(["--name", name, "--addr", address])
@@ -67,6 +70,24 @@ impl Group {
         let member = member.expect("it was made");
         let child = command(name, &member.1, member.2.path(), flags).spawn();
         member.3 = Some(child.expect("the program is built"));
+    }
+
+    /// Starts a member with an `--initial-cluster` of the members `names`.
+    fn launch_with_list(&mut self, name: &str, names: &[&str]) {
+        let entry = |name: &&str| format!("{name}=http://{}", self.address(name));
+        let list = names.iter().map(entry).collect::<Vec<_>>().join(",");
+        self.launch(name, &["--initial-cluster", &list, "--founding-delay-ms=0"]);
+    }
+
+    /// Waits until a member serves, and lists exactly the members `names`. Returns their ids.
+    async fn until_listed_by(&self, name: &str, names: &[&str]) -> Vec<u64> {
+        eventually("it lists these members", async || {
+            let members = get_members(self.address(name)).await?.members;
+            let ids = members.iter().map(|it| it.member_id).collect();
+            let found: Vec<&str> = members.iter().map(|it| it.name.as_str()).collect();
+            (found == names).then_some(ids)
+        })
+        .await
     }
 
     fn kill(&mut self, name: &str) {
@@ -250,6 +271,81 @@ async fn all_members_are_replaced_one_by_one() {
         group.launch(name, &["--join", &contact]);
     }
     group.until_voting(&["b", "c", "d"]).await;
+    group.take_id().await;
+}
+
+#[tokio::test]
+async fn after_a_replacement_members_start_with_any_list_or_none() {
+    let (founders, current) = (["a", "b", "c"], ["b", "c", "d"]);
+    let mut group = Group {
+        members: Vec::new(),
+        ids: BTreeSet::new(),
+    };
+    for name in founders {
+        group.make(name);
+    }
+    for name in founders {
+        group.launch_with_list(name, &founders);
+    }
+    group.until_voting(&founders).await;
+    group.join("d", "b").await;
+    group.until_voting(&["a", "b", "c", "d"]).await;
+    let replaced = group.id_of("a").await;
+    // The removal is refused until the others have acknowledged the leader's log.
+    eventually("the founder is removed", async || {
+        let answer = group.try_change(Some(Change::Remove(replaced))).await?;
+        answer.header?.error.is_none().then_some(())
+    })
+    .await;
+    group.until_voting(&current).await;
+    group.kill("a");
+    let ids = group.until_listed_by("b", &current).await;
+
+    let contact = group.address("d").to_owned();
+    let starts: [Launch<'_>; 4] = [
+        &|group, name| group.launch_with_list(name, &founders),
+        &|group, name| group.launch(name, &[]),
+        &|group, name| group.launch(name, &["--join", &contact]),
+        &|group, name| group.launch_with_list(name, &["d", "b", "c"]),
+    ];
+    for start in starts {
+        for name in current {
+            group.kill(name);
+        }
+        for name in current {
+            start(&mut group, name);
+        }
+        group.take_id().await;
+        for name in current {
+            assert_eq!(group.until_listed_by(name, &current).await, ids);
+        }
+    }
+
+    // The rank of `c` in the current list is the id of `b`. With an empty directory it gets a new id.
+    group.kill("c");
+    group.members[2].2 = directory();
+    group.launch_with_list("c", &current);
+    let later = group.until_listed_by("c", &["b", "d", "c"]).await;
+    assert_eq!(later[..2], [ids[0], ids[2]]);
+    assert!(later[2] > ids[2], "{later:?} after {ids:?}");
+    group.until_voting(&["b", "d", "c"]).await;
+    group.kill("b");
+    group.take_id().await;
+}
+
+#[tokio::test]
+async fn members_that_are_appended_to_a_moved_founders_list_appear_once() {
+    let mut group = Group::start().await;
+    group.take_id().await;
+    group.kill("a");
+    // No part of the list has the group's fingerprint now, as after a founding on `--addr 0.0.0.0`.
+    group.members[0].1 = free_addresses(1).remove(0);
+    group.make("b");
+    for name in ["a", "b"] {
+        group.launch_with_list(name, &["a", "b"]);
+    }
+    group.until_voting(&["a", "b"]).await;
+    group.until_listed_by("a", &["a", "b"]).await;
     group.take_id().await;
 }
 

@@ -3,6 +3,8 @@
 use tinykv_proto::pdpb;
 
 use super::cluster::{Placement, directory, error};
+use super::joining::command;
+use super::processes::ended;
 use super::timestamps::draw;
 
 #[tokio::test]
@@ -104,31 +106,22 @@ async fn a_directory_in_use_or_foreign_is_refused() {
 
     let data = directory();
     let placement = Placement::start(data.path()).await;
-    let start = async |extra: &[&str]| {
-        let path = data.path().to_str().expect("UTF-8");
-        let args = ["test", "--addr", "127.0.0.1:0", "--data-dir", path];
-        let args = Args::parse_from(args.iter().chain(extra));
-        let failed = Member::start(&args, FatalHandler::new(|_| ())).await.err();
-        failed.expect("refused")
-    };
-    let in_use = start(&[]).await;
+    let path = data.path().to_str().expect("UTF-8");
+    let args = Args::parse_from(["test", "--addr", "127.0.0.1:0", "--data-dir", path]);
+    let started = Member::start(&args, FatalHandler::new(|_| ())).await;
+    let in_use = started.err().expect("refused");
     assert_eq!(in_use.exit_code(), 3);
     assert!(in_use.to_string().contains("in use"), "{in_use}");
-    let list = format!("a=http://{}", placement.address);
-    let stranger = ["--advertise-addr", "x:1", "--initial-cluster", &list];
-    let failed = start(&stranger).await;
-    assert_eq!(
-        failed.exit_code(),
-        2,
-        "this member is not in the list: {failed}"
-    );
+    placement.ids(1).await;
     placement.stop().await;
-    let other = ["--name", "b", "--advertise-addr", "h:2"];
-    let list = ["--initial-cluster", "a=http://h:1,b=http://h:2"];
-    let foreign = start(&[other.as_slice(), list.as_slice()].concat()).await;
-    assert_eq!(foreign.exit_code(), 3);
-    assert!(
-        foreign.to_string().contains("belongs to member 1"),
-        "{foreign}"
-    );
+
+    let empty = directory();
+    let list = ["--initial-cluster", "a=http://127.0.0.1:1"];
+    let (status, said) = ended(command("b", "127.0.0.1:0", empty.path(), &list)).await;
+    assert_eq!(status.code(), Some(2), "{said}");
+    assert!(said.contains("this member, b, is not listed"), "{said}");
+
+    let (status, said) = ended(command("b", "127.0.0.1:0", data.path(), &[])).await;
+    assert_eq!(status.code(), Some(3), "{said}");
+    assert!(said.contains("belongs to placement-1, not to b"), "{said}");
 }

@@ -23,6 +23,19 @@ fn incarnations_and_participation_survive_a_restart() {
 }
 
 #[test]
+fn a_founding_is_not_finished_with_a_changed_list() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let known =
+        KnownMembers::open(&MetadataFiles::new(OsEnv::shared(), dir.path())).expect("it opens");
+    let alone = InitialCluster::parse("a", "a:1", &[]).expect("valid");
+    assert_eq!(known.check_log(true, &alone), Ok(()));
+    let changed = InitialCluster::with_changed_list(7, alone.own_member().clone(), Some(alone));
+    let failure = known.check_log(true, &changed).expect_err("refused");
+    assert!(failure.to_string().contains("first start"), "{failure}");
+    assert_eq!(known.check_log(false, &changed), Ok(()));
+}
+
+#[test]
 fn a_damaged_or_newer_file_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || KnownMembers::open(&MetadataFiles::new(OsEnv::shared(), dir.path()));

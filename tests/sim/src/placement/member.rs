@@ -408,6 +408,7 @@ impl Process for Member {
         let (listed, directory) = (self.initial_cluster.clone(), self.host.directory());
         let mode = choose_start(
             listed,
+            &self.name,
             &address_of(&self.name),
             directory.identity(),
             known.joined(),
