@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches};
+use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches, ValueEnum};
 use tinykv_tls::{Credentials, Timeouts};
 
 use crate::failure::Failure;
@@ -83,6 +83,15 @@ impl CommonArgs {
             .credentials()?
             .with_timeouts(Timeouts::new(connect, ping)))
     }
+}
+
+/// A setting that is on or off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Switch {
+    /// Enabled.
+    On,
+    /// Disabled.
+    Off,
 }
 
 /// A number of bytes, written with or without a unit.

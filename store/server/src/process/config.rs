@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use tinykv_client::Address;
 use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::security::{RedisPortArgs, SecurityArgs};
-use tinykv_process::settings::CommonArgs;
+use tinykv_process::settings::{CommonArgs, Switch};
 use tinykv_redis::FlushableDatabases;
 use tinykv_redis::discovery::Endpoint;
 
@@ -294,15 +294,6 @@ impl Settings {
             None => reachable_address(bound).to_string(),
         }
     }
-}
-
-/// A setting that is on or off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Switch {
-    /// Enabled.
-    On,
-    /// Disabled.
-    Off,
 }
 
 /// Parses the advertised address. Replaces the parser's own errors, which refer to placement

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use tinykv_engine::EngineOptions;
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
+use tinykv_process::settings::Switch;
 use tinykv_process::{descriptors, memory};
 use tinykv_replica::{ShardConfig, StoreId};
 
-use super::config::{Settings, Switch};
+use super::config::Settings;
 use crate::raw::expiry::{self, Expiry};
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.

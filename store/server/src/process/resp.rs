@@ -16,6 +16,7 @@ use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
 use tinykv_process::resources::Resource;
 use tinykv_process::security::Guard;
+use tinykv_process::settings::Switch;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
 use tinykv_redis::discovery::{Discovery, DiscoveryOptions, Endpoint};
@@ -23,7 +24,7 @@ use tinykv_redis::{Clock, ClusterSettings, Listener, RespServer, ServerParts, pu
 use tinykv_types::time::Times;
 
 use super::bus::{self, BusService};
-use super::config::{Settings, Switch};
+use super::config::Settings;
 use super::hooks::StoreHooks;
 use super::local_reads::OwnReplicas;
 use super::local_routes::OwnRegions;
