@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Parser;
 use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
-use tinykv_process::settings::CommonArgs;
+use tinykv_process::settings::{CommonArgs, Switch};
 use tinykv_raft::PeerId;
 
 use crate::state::FIRST_ID;
@@ -73,6 +73,12 @@ pub struct Args {
     /// names them
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     pub(crate) labels: Vec<(String, String)>,
+
+    /// Whether the leader serves timestamps and reads under a lease, without contacting a majority
+    ///
+    /// This saves a round trip. Use `on` only if no machine is ever paused together with its clock.
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
+    pub(crate) lease_reads: Switch,
 
     /// Offset added to every port
     #[arg(long, value_name = "N", default_value_t = 0)]

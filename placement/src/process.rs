@@ -20,6 +20,7 @@ use tinykv_process::process::Stop;
 use tinykv_process::reachable::warn_if_wildcard;
 use tinykv_process::security::{Guard, POLICY_POLL_INTERVAL};
 use tinykv_process::server::{Listener, Server};
+use tinykv_process::settings::Switch;
 use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::explain::process_server::ProcessServer;
@@ -120,7 +121,7 @@ impl Member {
         let node = Node::start(NodeParts {
             dir,
             storage,
-            options: node_options(&memory),
+            options: node_options(args, &memory),
             shard: ShardConfig::new(StoreId(identity.member_id), env.random_u64()),
             factory: Arc::new(move |_| Machine::new(seen_by_machine.clone())),
             resolver: resolver.clone(),
@@ -271,9 +272,10 @@ impl Member {
     }
 }
 
-fn node_options(memory: &Shares) -> NodeOptions {
+fn node_options(args: &Args, memory: &Shares) -> NodeOptions {
     let options = NodeOptions {
         shards: 1,
+        lease_reads: args.lease_reads == Switch::On,
         ..NodeOptions::default()
     };
     limit_node(memory, options)

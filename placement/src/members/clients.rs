@@ -20,7 +20,7 @@ use crate::state::{MemberRecord, State};
 
 /// Delay between two rounds of greetings. With their timeout, it is below the default founding delay.
 const GREETING_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for a greeting, which a live member answers from memory.
+/// Timeout for a greeting, which a follower answers from memory, and a leader after its confirmation.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(1);
 /// Timeout for a greeting that makes the member write to its disk before it responds.
 const PREPARATION_TIME_MAX: Duration = Duration::from_secs(2);

@@ -14,8 +14,8 @@ use crate::membership::{RegistrationError, check_registration};
 use crate::readiness::SupportedVersions;
 use crate::state::{Command, MemberRecord, Reply};
 
-/// Longest time between two leases of a working leader, which renews its lease every 100 ms.
-const LEASE_GAP_MAX: Duration = Duration::from_millis(150);
+/// Longest wait for a majority to confirm this leader: two round trips to distant members.
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_millis(700);
 
 #[tonic::async_trait]
 impl placement::members_server::Members for Service {
@@ -37,7 +37,10 @@ impl placement::members_server::Members for Service {
         let wanted = request.cluster_version_wanted;
         let versions = leader_loop.group().platform().prepare_for(wanted).await;
         let leads = leader_loop.presumed_leadership().is_some()
-            && leader_loop.await_leadership(LEASE_GAP_MAX).await.is_some();
+            && leader_loop
+                .await_leadership(CONFIRMATION_TIME_MAX)
+                .await
+                .is_some();
         let group = leader_loop.group();
         let time_ms = if leads {
             group.time_ms()
