@@ -327,8 +327,8 @@ fn read_identity(
     let identity: Identity = serde_json::from_value(stored.identity).map_err(damaged)?;
     if identity.role != role {
         return Err(Failure::storage(format!(
-            "the data directory {name} belongs to a {}, not to a {role}: give the right \
-             directory, or an empty one",
+            "the data directory {name} belongs to a {}, not to a {role}: give this process's own \
+             directory; only a new process needs an empty one",
             identity.role
         )));
     }

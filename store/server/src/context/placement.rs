@@ -324,8 +324,9 @@ pub fn directory_failure(error: CallError, data_dir: &Path) -> Failure {
             ours,
         } => Failure::storage(format!(
             "the placement driver at {address} belongs to cluster {theirs}, the data directory \
-             {data_dir} to cluster {ours}: correct --placement, or give the right directory or an \
-             empty one"
+             {data_dir} to cluster {ours}: correct --placement, or mount the right volume. If \
+             placement has lost its data, run `tinykv-ctl member rebuild`. Only a store that is to \
+             leave cluster {ours} needs an empty directory"
         )),
         error => call_failure(error),
     }
