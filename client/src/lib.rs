@@ -114,7 +114,7 @@ pub use raw::{
     RawClient, ScanStream, Swap, SwapExpiry, WriteBatch,
 };
 #[doc(hidden)]
-pub use raw::{EncodedSteps, Scope, StepsError};
+pub use raw::{EncodedSteps, Scope, StepsError, UnitsMessage};
 #[doc(hidden)]
 pub use route_fallback::{DirectStore, OwnStore, RouteFallback};
 pub use routing::nearest::ReadFrom;

@@ -36,6 +36,7 @@ pub use conditional::{Expect, SwapExpiry};
 pub use expiry::{Expired, Expiry};
 pub use scan::{Expiring, ExpiryScan, ScanStream};
 pub use steps::{EncodedSteps, Scope, StepsError};
+pub use units::UnitsMessage;
 pub use write::WriteBatch;
 
 /// Options of a client. The defaults suit most programs.

@@ -13,6 +13,15 @@ use crate::retry::{Access, Target};
 use crate::routing::{Point, Route};
 use crate::shell::LIMIT_MAX;
 
+/// A request or a response of Redis commands.
+#[derive(Clone, Debug)]
+pub struct UnitsMessage {
+    /// The encoded message.
+    pub encoded: Bytes,
+    /// The encoded stamps of its watched keys. A store of release 0.1.5 ignores them, and returns none.
+    pub stamps: Bytes,
+}
+
 impl RawClient {
     /// Sends an encoded request to the leader of `home`, and returns the encoded response. A write is
     /// sent again only after it was definitely refused.
@@ -26,8 +35,8 @@ impl RawClient {
     ) -> Result<Bytes, Error> {
         let request = |_: &Target| {
             Ok(RawUnitsRequest {
-                context: None,
                 request: request.clone(),
+                ..RawUnitsRequest::default()
             })
         };
         let (point, deadline) = (Point::At(home), self.driver.deadline_after(patience));
@@ -41,16 +50,17 @@ impl RawClient {
     pub async fn call_units(
         &self,
         home: Bytes,
-        request: Bytes,
+        request: UnitsMessage,
         access: Access,
         is_short: bool,
         patience: Duration,
         overtime: Duration,
-    ) -> Result<Bytes, Error> {
+    ) -> Result<UnitsMessage, Error> {
         let mut request = |_: &Target| {
             Ok(RawUnitsRequest {
                 context: None,
-                request: request.clone(),
+                request: request.encoded.clone(),
+                stamps: request.stamps.clone(),
             })
         };
         let called = Box::pin(self.driver.call_units(
@@ -61,7 +71,11 @@ impl RawClient {
             overtime.min(LIMIT_MAX),
             &mut request,
         ));
-        Ok(called.await?.response)
+        let response = called.await?;
+        Ok(UnitsMessage {
+            encoded: response.response,
+            stamps: response.stamps,
+        })
     }
 
     /// Returns the route of a key's region, which may be outdated.

@@ -50,7 +50,7 @@ pub struct Call {
     pub is_repeated: bool,
     /// Whether the home key is arbitrary, so that the leader may answer [`Response::Moved`].
     pub may_move: bool,
-    /// Whether all units should run under locks, because they alternate between regions.
+    /// Whether all units should run in one transaction, because they alternate between regions.
     pub spans_regions: bool,
     /// The caller's grants, or `None` if it is unrestricted. Only stores are trusted to set this.
     pub grants: Option<Grants>,
@@ -64,6 +64,9 @@ pub struct Call {
     pub waiter: Option<Waiter>,
     /// Whether the leader has already delayed the first unit for blocked clients.
     pub has_yielded: bool,
+    /// The number of leading units that the leader still tries, once a later one has met an obstacle. It is not
+    /// sent. The units stay, because an earlier copy may have run them all and left a receipt.
+    pub units_max: Option<usize>,
 }
 
 /// A wait for a change of any of some keys. It is only a hint, and may end early.
@@ -161,6 +164,18 @@ impl Call {
     /// Returns whether any unit could write or publish.
     pub fn may_write(&self) -> bool {
         self.units.iter().any(Unit::may_write)
+    }
+
+    /// Returns the units that may run in the next attempt; at least one, unless the call is malformed.
+    pub fn runnable_units(&self) -> &[Unit] {
+        let count = self.units_max.map_or(usize::MAX, |it| it.max(1));
+        &self.units[..count.min(self.units.len())]
+    }
+
+    /// Returns the number of leading runnable units that declare no key for which `is_obstacle` holds.
+    pub fn count_before(&self, is_obstacle: impl Fn(&Bytes) -> bool) -> usize {
+        let is_free = |unit: &&Unit| !unit.declared_keys().any(|key| is_obstacle(&key));
+        self.runnable_units().iter().take_while(is_free).count()
     }
 }
 

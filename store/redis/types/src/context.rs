@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::effects::{Check, PageId};
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::PlacementTime;
 
 use crate::failure::{Failure, Outcome};
@@ -83,6 +84,12 @@ impl<'a> Context<'a> {
             key: self.state.raw_key(key).clone(),
             digest: stored.map(|stored| stored.digest()),
         })
+    }
+
+    /// Returns whether the source may have had a write to a key since the read with this stamp.
+    pub(crate) fn has_changed(&mut self, raw_key: &Bytes, stamp: Stamp) -> Outcome<bool> {
+        let has_changed = self.source.has_changed(raw_key, stamp);
+        has_changed.map_err(|_| Stop::Unavailable.into())
     }
 
     /// Reads a page that holds a node.

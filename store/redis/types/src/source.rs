@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_command::effects::PageId;
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::StoredValue;
 
 /// Reads single records of one consistent state. Keys are raw keys.
@@ -11,6 +12,11 @@ pub trait Source {
 
     /// Returns a page of a key whose head was read before, or `None` if there is no such page.
     fn page(&mut self, key: &Bytes, id: PageId) -> Result<Option<Bytes>, Unavailable>;
+
+    /// Returns whether a key that was read before may have been written since the read with this stamp.
+    fn has_changed(&mut self, _key: &Bytes, _stamp: Stamp) -> Result<bool, Unavailable> {
+        Ok(true)
+    }
 
     /// Recovers from a failed read of `key`, if it met a string of which only the payload is damaged.
     /// Returns whether that string is alive. The caller must delete the key, because no replica can check

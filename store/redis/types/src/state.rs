@@ -250,6 +250,11 @@ impl State {
         &self.slots[key.0].value
     }
 
+    /// Returns whether any command of the workspace has written a key.
+    pub(crate) fn is_changed(&self, key: Key) -> bool {
+        self.slots[key.0].serial != 0
+    }
+
     /// Returns all raw keys that were accessed, with their values.
     pub(crate) fn values(&self) -> impl Iterator<Item = (&Bytes, &Value)> {
         self.slots.iter().map(|slot| (&slot.raw_key, &slot.value))

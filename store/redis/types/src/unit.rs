@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tinykv_command::effects::Check;
+use tinykv_command::stamp::Stamp;
 use tinykv_keys::Database;
 
 use crate::commands;
@@ -24,6 +25,8 @@ pub struct Unit {
     pub protocol: Protocol,
     /// The raw keys that must be unchanged for the commands to run.
     pub watched: Vec<Check>,
+    /// The stamp of each watched key, by which any write is noticed. A key without one is only compared.
+    pub stamps: Vec<Option<Stamp>>,
     /// The raw keys whose state is returned in [`UnitResult::observed`], for `WATCH`.
     pub observed: Vec<Bytes>,
     /// The results of the searches that earlier attempts [asked for](Stop::NeedsListing), as keys of the
@@ -53,6 +56,8 @@ pub struct UnitResult {
     pub messages: Vec<Message>,
     /// The state of the keys in [`Unit::observed`].
     pub observed: Vec<Check>,
+    /// The stamp of each of those keys. Empty if the leader runs release 0.1.5.
+    pub stamps: Vec<Stamp>,
     /// The allocation of a large first reply, with room for a response around it. It is not sent.
     pub buffer: Bytes,
 }
@@ -216,6 +221,17 @@ impl Unit {
                 .filter(|key| tinykv_keys::check_key(key).is_ok())
                 .cloned(),
         )
+    }
+
+    /// Returns the watched raw keys that have a stamp, with that stamp.
+    pub fn stamped_keys(&self) -> impl Iterator<Item = (&Bytes, Stamp)> {
+        let watched = self.watched.iter().zip(&self.stamps);
+        watched.filter_map(|(check, stamp)| Some((&check.key, (*stamp)?)))
+    }
+
+    /// Returns whether a transaction has to lock the unit's keys, instead of validating its reads.
+    pub fn needs_locks(&self) -> bool {
+        !self.watched.is_empty() || self.may_write()
     }
 
     /// Returns `exec` or the name of the command, followed by a script's digest. It has no other argument.

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use tinykv_command::effects::{Check, KeyChange};
 use tinykv_command::limits::Allowance;
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::PlacementTime;
+use tinykv_mutants::{Mutant, planted};
 
 use crate::collections::stream::is_empty_stream;
 use crate::commands;
@@ -201,8 +203,9 @@ impl Workspace {
 
 fn evaluate(cx: &mut Context<'_>, unit: &Unit) -> Outcome<UnitResult> {
     let mut result = UnitResult::default();
-    for check in &unit.watched {
-        if observe(cx, &check.key)? != *check {
+    for (at, check) in unit.watched.iter().enumerate() {
+        let stamp = unit.stamps.get(at).copied().flatten();
+        if observe(cx, &check.key)? != *check || was_written(cx, &check.key, stamp)? {
             result.ending = Ending::WatchFailed;
             return Ok(result);
         }
@@ -240,6 +243,19 @@ fn observe(cx: &mut Context<'_>, raw_key: &Bytes) -> Outcome<Check> {
     tinykv_keys::check_key(raw_key).map_err(|limit| error(&limit.to_string()))?;
     let key = cx.raw_key(raw_key)?;
     cx.observe(key)
+}
+
+/// Returns whether a watched key may have been written since its stamp, even with the value that it had.
+fn was_written(cx: &mut Context<'_>, raw_key: &Bytes, stamp: Option<Stamp>) -> Outcome<bool> {
+    let Some(stamp) = stamp.filter(|_| !planted(Mutant::WatchComparesValues)) else {
+        return Ok(false);
+    };
+    let key = cx.raw_key(raw_key)?;
+    // The source lacks the writes of the workspace's earlier units.
+    if cx.state.is_changed(key) && !planted(Mutant::WatchIgnoresEarlierUnit) {
+        return Ok(true);
+    }
+    cx.has_changed(raw_key, stamp)
 }
 
 #[cfg(test)]

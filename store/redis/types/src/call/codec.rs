@@ -2,10 +2,13 @@
 //!
 //! A message starts with a format byte. Integers are LEB128, and byte strings and lists start with their
 //! length. A struct is its fields in the order listed here, and an enum is a tag and then its fields.
+//!
+//! Stamps travel beside a message, where release 0.1.5 ignores them. They are one list for each unit.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tinykv_command::effects::{CallId, Check, Generation, PageChange, PageId};
 use tinykv_command::locking::{Owner, Serial};
+use tinykv_command::stamp::{Stamp, Tree};
 use tinykv_command::value::{Digest, PlacementTime};
 use tinykv_keys::Database;
 
@@ -38,6 +41,24 @@ impl Call {
         out.put_u8(FORMAT);
         put_tagged(&mut out, 0, self);
         out.freeze()
+    }
+
+    /// Encodes the [stamps](Unit::stamps) of the units.
+    pub fn encode_stamps(&self) -> Bytes {
+        encode_stamps(self.units.iter().map(|unit| &unit.stamps))
+    }
+
+    /// Gives the units their encoded stamps, which may take `bytes_max` of memory.
+    pub fn add_stamps(&mut self, encoded: &Bytes, bytes_max: usize) -> Result<(), Malformed> {
+        let stamps = self.units.iter_mut().map(|unit| &mut unit.stamps);
+        decode_stamps(encoded, bytes_max, stamps)
+    }
+}
+
+impl UnitResult {
+    /// Encodes the [stamps](UnitResult::stamps) of a call's results.
+    pub fn encode_stamps(results: &[UnitResult]) -> Bytes {
+        encode_stamps(results.iter().map(|result| &result.stamps))
     }
 }
 
@@ -113,6 +134,16 @@ impl Response {
         })
     }
 
+    /// Like [`Response::decode`], with the output of [`UnitResult::encode_stamps`].
+    pub fn decode_with_stamps(encoded: &Bytes, stamps: &Bytes) -> Result<Response, Malformed> {
+        let mut response = Response::decode(encoded)?;
+        if let Response::Ran(results) = &mut response {
+            let lists = results.iter_mut().map(|result| &mut result.stamps);
+            decode_stamps(stamps, LIST_BYTES_MAX, lists)?;
+        }
+        Ok(response)
+    }
+
     /// Decodes a response. Its byte strings share the input's allocation.
     pub fn decode(encoded: &Bytes) -> Result<Response, Malformed> {
         decode(encoded, LIST_BYTES_MAX, |input| match input.byte()? {
@@ -158,6 +189,27 @@ fn decode<T>(
     get(&mut input)
         .filter(|_| input.rest.is_empty())
         .ok_or(Malformed)
+}
+
+/// Encodes one list for each unit, or nothing if all are empty.
+fn encode_stamps<'a, T: Wire + 'a>(lists: impl Iterator<Item = &'a Vec<T>> + Clone) -> Bytes {
+    if lists.clone().all(Vec::is_empty) {
+        return Bytes::new();
+    }
+    encode(|out| lists.for_each(|list| list.put(out)))
+}
+
+fn decode_stamps<'a, T: Wire + 'a>(
+    encoded: &Bytes,
+    bytes_max: usize,
+    mut lists: impl Iterator<Item = &'a mut Vec<T>>,
+) -> Result<(), Malformed> {
+    if encoded.is_empty() {
+        return Ok(());
+    }
+    decode(encoded, bytes_max, |input| {
+        lists.try_for_each(|list| input.get().map(|decoded| *list = decoded))
+    })
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -360,13 +412,15 @@ macro_rules! structs {
 }
 
 structs! {
-    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units; recipients, waiter, has_yielded }
+    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units; recipients, waiter, has_yielded } ..Call::default();
     Recipients { counts, may_ask }
     Channel { name, is_sharded }
     CallId { deadline, nonce }
     Grants { user, readable, writable }
-    Unit { commands, is_transaction, database, protocol, watched, observed, listings, times }
+    Unit { commands, is_transaction, database, protocol, watched, observed, listings, times } ..Unit::default();
     Check { key, digest }
+    Stamp { tree, sequence, valid_until }
+    Tree { store, start }
     Search { database, pattern }
     Times { placement, wall_ms }
     UnitResult { replies, ending, messages, observed } ..UnitResult::default();

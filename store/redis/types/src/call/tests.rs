@@ -1,5 +1,6 @@
 //! The encoding of calls, and the sender's decisions.
 
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::Digest;
 
 use super::*;
@@ -55,6 +56,33 @@ fn the_fields_of_version_7_are_encoded_only_if_they_are_used() {
         Request::decode(&call.encode(), usize::MAX),
         Ok(Request::Call(call))
     );
+}
+
+#[test]
+fn stamps_travel_beside_a_message_and_do_not_change_it() {
+    let stamp = Stamp {
+        sequence: 7,
+        ..Stamp::default()
+    };
+    let (mut received, mut sent) = (attempts().call, attempts().call);
+    assert!(sent.encode_stamps().is_empty());
+    sent.units[0].stamps = vec![Some(stamp)];
+    assert_eq!(sent.encode(), received.encode());
+    let encoded = sent.encode_stamps();
+    let truncated = encoded.slice(..encoded.len() - 1);
+    assert_eq!(received.add_stamps(&truncated, usize::MAX), Err(Malformed));
+    assert_eq!(received.add_stamps(&encoded, usize::MAX), Ok(()));
+    assert_eq!(received, sent);
+
+    let mut results = vec![UnitResult::default(); 2];
+    let plain = Response::Ran(results.clone());
+    results[1].stamps = vec![stamp];
+    let decode = |stamps| Response::decode_with_stamps(&plain.encode(), &stamps);
+    assert_eq!(
+        decode(UnitResult::encode_stamps(&results)),
+        Ok(Response::Ran(results))
+    );
+    assert_eq!(decode(Bytes::new()).as_ref(), Ok(&plain));
 }
 
 #[test]
