@@ -3,7 +3,8 @@
 //! Calls that may write wait in their region's `queue`. A `turn` evaluates all waiting calls against one
 //! snapshot (`batch`) and proposes their effects as one log entry. A call that only reads is a turn of
 //! its own. A call that needs another region, keeps meeting conflicts or is too long for a turn runs
-//! under locks instead (`locked`), and reads other stores' records through `fetch` and `recordings`.
+//! under locks instead (`locked`), and reads other stores' records through `fetch` and `recordings`. Keys
+//! that it only reads are validated and not locked, until they meet a conflict.
 //!
 //! `at_once` is the shortcut for short reads. `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` and `waiters` serve blocked clients, and `garbage` removes the pages of deleted collections.
@@ -55,6 +56,11 @@ use escalation::{Attempt, Escalation};
 
 pub use budget::UnitLimits;
 pub use recordings::Recordings;
+
+/// The refusal of a call across regions whose first unit has met an obstacle.
+const FIRST_ALONE: RegionError = RegionError::Refused {
+    reason: "the first command needs a silent region or a changing key, and must be sent alone",
+};
 
 /// The settings of a store's units.
 #[derive(Debug)]
@@ -131,16 +137,24 @@ impl call::Call for RawUnitsRequest {
             return Err(RequestError::Unsupported("Redis commands on a keyspace").into());
         }
         let user = units.session().filter(|it| it.check_process().is_err());
-        let request = Request::decode(&self.request, units.shared.admission.pool().capacity());
+        let bytes_max = units.shared.admission.pool().capacity();
+        let request = Request::decode(&self.request, bytes_max);
         let request = request.map_err(|_| RequestError::MalformedUnits)?;
         let response = match request {
             Request::Call(mut call) => {
+                call.add_stamps(&self.stamps, bytes_max)
+                    .map_err(|_| RequestError::MalformedUnits)?;
                 if let Some(user) = user {
                     call.grants = grants_of(user);
                     call.waiter = None;
                     call.id.nonce = caller_scoped_nonce(user, call.id.nonce);
                 }
-                let to = if call.may_write() || call.is_repeated || call.waiter.is_some() {
+                // A turn validates a watched key only if its own store has stamped it.
+                let needs_leader = |unit: &Unit| unit.needs_locks() || !unit.observed.is_empty();
+                let to = if call.units.iter().any(needs_leader)
+                    || call.is_repeated
+                    || call.waiter.is_some()
+                {
                     to
                 } else {
                     to.at_any_replica(self.context.as_ref())
@@ -157,7 +171,7 @@ impl call::Call for RawUnitsRequest {
                     {
                         response.encode()
                     }
-                    response => response?,
+                    response => return response,
                 }
             }
             _ if user.is_some() => {
@@ -175,10 +189,7 @@ impl call::Call for RawUnitsRequest {
                 .encode(),
             Request::Fetch(fetch) => Box::pin(units.fetch(&to, fetch)).await?.encode(),
         };
-        Ok(RawUnitsResponse {
-            response,
-            ..RawUnitsResponse::default()
-        })
+        Ok(respond(response))
     }
 }
 
@@ -219,54 +230,50 @@ impl UnitService {
             space: Space::Plain,
             deadline,
         };
-        let response = Box::pin(self.execute(to, Arc::new(call))).await?;
+        let response = Box::pin(self.execute(to, Arc::new(call))).await?.response;
         Ok(Response::decode(&response).map_err(|_| RequestError::MalformedUnits)?)
     }
 
-    /// Executes a call, and returns its encoded response.
-    async fn execute(&self, mut to: Destination, mut call: Arc<Call>) -> Result<Bytes, ServeError> {
+    /// Executes a call.
+    async fn execute(
+        &self,
+        mut to: Destination,
+        mut call: Arc<Call>,
+    ) -> Result<RawUnitsResponse, ServeError> {
         self.check(&to, &call)?;
         if draft::is_step(&call.units[0]) {
-            return Box::pin(self.run_draft(&to, &call)).await;
+            return Box::pin(self.run_draft(&to, &call)).await.map(respond);
         }
         if call.is_repeated
             && let Some(response) = Box::pin(self.join_long_call(&to, &call)).await?
         {
-            return Ok(response);
+            return Ok(respond(response));
         }
         let (platform, costs, only_reads) =
             (&self.shared.platform, &self.state.costs, !call.may_write());
-        // A turn finds the receipt of a repeated call at once.
-        let class = if call.is_repeated {
-            BudgetClass::Inline
-        } else {
-            costs.class_of(&call, platform.now())
-        };
-        let mut needs = if only_reads {
-            Escalation::for_read(class)
-        } else {
-            Escalation::for_write(class)
-        };
-        needs.needs_locks &= !call.may_move;
+        let mut needs = self.first_needs(&call);
         let (mut keys, mut arrival) = (Vec::new(), locked::Arrival::New);
         while platform.now() < to.deadline {
             if self.shares_stream && needs.is_long(|| costs.may_be_long(&call, platform.now())) {
-                return Ok(Response::TooLongForStream.encode());
+                return Ok(respond(Response::TooLongForStream.encode()));
             }
             let Outcome {
                 step,
                 touched,
                 is_heavy,
                 missing_grants,
+                stamps,
             } = match needs.next_attempt() {
                 Attempt::Locked => {
+                    self.require_leader(&mut to)?;
                     Box::pin(self.run_locked(to, &call, &keys, needs.class, &mut arrival)).await?
                 }
+                Attempt::Validated => Box::pin(self.run_validated(&to, &call, needs.class)).await?,
                 Attempt::Alone => Box::pin(self.run_alone(&to, &call, needs.class)).await?,
                 Attempt::Queued => self.enqueue(to, &call).await?,
             };
             keys.extend(touched);
-            self.maybe_require_leader(&mut to, &step, needs.class)?;
+            self.maybe_require_leader(&mut to, &step)?;
             if is_heavy && !only_reads {
                 costs.record(&call, BudgetClass::Quick, platform.now());
             }
@@ -278,7 +285,18 @@ impl UnitService {
                     for (unit, lacks) in missing_grants {
                         self.record_denial(&call, &call.units[unit], lacks);
                     }
-                    return Ok(response);
+                    return Ok(RawUnitsResponse {
+                        stamps,
+                        ..respond(response)
+                    });
+                }
+                // The sender then sends the first units to their own leader, where they need no transaction.
+                Step::Cut(0) if call.spans_regions && !call.is_repeated => {
+                    return Err(FIRST_ALONE.into());
+                }
+                Step::Cut(count) => {
+                    Arc::make_mut(&mut call).units_max = Some(count.max(1));
+                    keys.clear();
                 }
                 Step::Awaited(key) => {
                     Box::pin(self.yield_to_waiters(&to, &key)).await?;
@@ -292,11 +310,11 @@ impl UnitService {
                     if call.may_move
                         && let Some(first) = keys.first() =>
                 {
-                    return Ok(Response::Moved(first.clone()).encode());
+                    return Ok(respond(Response::Moved(first.clone()).encode()));
                 }
                 Step::NeedsLocks | Step::Conflict | Step::Later | Step::NeedsMemory => {}
                 Step::Blocked(_) if self.declares_other_region(&to, &call.units[0])? => {
-                    needs.needs_locks = true
+                    needs.require_transaction()
                 }
                 Step::Blocked(blocker) => {
                     Box::pin(self.wait_for_release(&to, &blocker)).await?;
@@ -304,6 +322,28 @@ impl UnitService {
             }
         }
         Err(Overload::NoTurn.into())
+    }
+
+    /// Returns the needs of a call before its first attempt.
+    fn first_needs(&self, call: &Call) -> Escalation {
+        // A turn finds the receipt of a repeated call at once.
+        let class = if call.is_repeated {
+            BudgetClass::Inline
+        } else {
+            self.state.costs.class_of(call, self.shared.platform.now())
+        };
+        let mut needs = if call.may_write() {
+            Escalation::for_write(class)
+        } else if call.is_repeated || call.units.iter().any(Unit::needs_locks) {
+            Escalation::for_watching_read(class)
+        } else {
+            Escalation::for_read(class)
+        };
+        needs.needs_locks &= !call.may_move;
+        if call.spans_regions && !call.is_repeated && !call.may_move {
+            needs.require_transaction();
+        }
+        needs
     }
 
     /// Records that a unit lacked a grant (P4). Of its arguments, only a script's digest is shown.
@@ -339,19 +379,21 @@ impl UnitService {
         }
     }
 
-    /// Leaves a read at any replica to the leader, unless it only needs another turn of its own.
-    fn maybe_require_leader(
-        &self,
-        to: &mut Destination,
-        step: &Step,
-        pace: BudgetClass,
-    ) -> Result<(), RegionError> {
-        let runs_alone = match step {
-            Step::Answer(_) | Step::Later | Step::NeedsMemory => true,
-            Step::TooLong => pace < BudgetClass::Long,
-            _ => false,
-        };
-        if !runs_alone && to.target.staleness_max.take().is_some() {
+    /// Leaves a read at any replica to the leader, unless its next attempt may do without a queue and locks.
+    fn maybe_require_leader(&self, to: &mut Destination, step: &Step) -> Result<(), RegionError> {
+        match step {
+            Step::Answer(_)
+            | Step::Later
+            | Step::NeedsMemory
+            | Step::NeedsLocks
+            | Step::Cut(_)
+            | Step::TooLong => Ok(()),
+            _ => self.require_leader(to),
+        }
+    }
+
+    fn require_leader(&self, to: &mut Destination) -> Result<(), RegionError> {
+        if to.target.staleness_max.take().is_some() {
             self.check_local_leader(&to.target)?;
         }
         Ok(())
@@ -392,6 +434,13 @@ impl Deref for UnitService {
 
     fn deref(&self) -> &Calls {
         &self.raw
+    }
+}
+
+fn respond(response: Bytes) -> RawUnitsResponse {
+    RawUnitsResponse {
+        response,
+        ..RawUnitsResponse::default()
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tinykv_command::effects::Receipt;
 use tinykv_command::limits::{Allowance, COMMAND_BYTES_MAX};
 use tinykv_command::locking::Blocker;
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::probe;
 use tinykv_machine::raw::read::ViewError;
@@ -39,6 +40,8 @@ pub(super) struct Outcome {
     pub(super) is_heavy: bool,
     /// For each unit that lacked a grant, its position in the call and the first such grant.
     pub(super) missing_grants: Vec<(usize, String)>,
+    /// The encoded stamps that accompany an answer.
+    pub(super) stamps: Bytes,
 }
 
 /// The next step of a call. After any but `Answer`, the attempt has changed nothing.
@@ -48,14 +51,16 @@ pub(super) enum Step {
     Answer(Bytes),
     /// The call is tried again in the next batch.
     Later,
-    /// The call's reads were outdated when its entry was applied.
+    /// The call's reads were outdated when its entry was applied, or when they were validated.
     Conflict,
     /// The first unit exceeds the batch's pace.
     TooLong,
     /// The first unit is within its limits, but other calls hold the memory that it needs.
     NeedsMemory,
-    /// The call needs keys of another region.
+    /// The call needs keys of another region, or a watched key can be validated only under a lock.
     NeedsLocks,
+    /// Only this many leading units are worth trying again. The next needs a silent region or a changing key.
+    Cut(usize),
     /// The first unit needs placement's time, which this store does not know.
     NeedsTime,
     /// The first unit adds data, and this store's disk is full.
@@ -76,6 +81,9 @@ pub(super) trait Records: Source {
     /// Returns the reason for the last failed read. `None` means that the whole batch will be evaluated
     /// again, so further units run only to find the records that they need.
     fn take_read_failure(&mut self) -> Option<Step>;
+
+    /// Returns the stamp with which a key that was read can be watched.
+    fn stamp(&self, key: &Bytes) -> Stamp;
 
     /// Returns whether keys of other regions can be read.
     fn spans_regions(&self) -> bool;
@@ -119,6 +127,8 @@ pub(super) struct Evaluation<'a> {
     bytes: usize,
     /// The [`Outcome::missing_grants`] of the current call.
     missing_grants: Vec<(usize, String)>,
+    /// Its [`Outcome::stamps`].
+    stamps: Bytes,
     batch: Batch,
 }
 
@@ -129,6 +139,7 @@ impl From<Step> for Outcome {
             touched: Vec::new(),
             is_heavy: false,
             missing_grants: Vec::new(),
+            stamps: Bytes::new(),
         }
     }
 }
@@ -177,6 +188,7 @@ impl<'a> Evaluation<'a> {
             work: 0,
             bytes: 0,
             missing_grants: Vec::new(),
+            stamps: Bytes::new(),
             batch: Batch::default(),
         }
     }
@@ -220,6 +232,7 @@ impl<'a> Evaluation<'a> {
                 touched,
                 is_heavy,
                 missing_grants: std::mem::take(&mut self.missing_grants),
+                stamps: std::mem::take(&mut self.stamps),
             });
         }
         self.batch.changes = self.workspace.finish();
@@ -253,6 +266,7 @@ impl<'a> Evaluation<'a> {
             Ok(ran) => ran,
             Err(step) => return step,
         };
+        self.stamps = UnitResult::encode_stamps(&results);
         let response = Response::Ran(results).into_encoded();
         // Without a receipt, a delayed first copy could still write after this one has found nothing.
         let is_repeated = call.is_repeated && !planted(Mutant::RepeatWithoutReceipt);
@@ -300,7 +314,7 @@ impl<'a> Evaluation<'a> {
         let user = call.grants.as_ref().map_or("", |grants| &grants.user);
         let interpreter = self.options.scripts.runner(user, &call.scripts);
         let (mut results, mut has_written) = (Vec::with_capacity(call.units.len()), false);
-        for unit in &call.units {
+        for unit in call.runnable_units() {
             let environment = Environment {
                 source: self.records,
                 interpreter: &interpreter,
@@ -331,11 +345,13 @@ impl<'a> Evaluation<'a> {
                 && results.is_empty()
                 && matches!(run.result, Err(Stop::Exceeded(_)))
                 && !self.lacks_memory();
-            let result = match run.result.or_else(|stop| self.on_stop(stop)) {
+            let mut result = match run.result.or_else(|stop| self.on_stop(stop)) {
                 Ok(result) => result,
                 Err(step) if results.is_empty() => return Err(step),
                 Err(_) => break,
             };
+            let observed = result.observed.iter();
+            result.stamps = observed.map(|it| self.records.stamp(&it.key)).collect();
             if let Some(grant) = run.missing_grant {
                 self.missing_grants.push((results.len(), grant));
             }

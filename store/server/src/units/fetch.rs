@@ -1,7 +1,7 @@
-//! Returns pages to a coordinator that has locked their key.
+//! Returns pages to a coordinator that has locked or read their key.
 //!
-//! The lock is not checked here. The coordinator prepares it before it uses any result, which proves that
-//! the pages did not change in between.
+//! Nothing is checked here. The coordinator prepares the lock or validates the read before it uses any result,
+//! which proves that the pages did not change in between.
 
 use tinykv_command::effects::{PageChange, PageId};
 use tinykv_keys::engine;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use tinykv_command::effects::{Check, Effects, PageId, Verdict};
 use tinykv_command::journal::Family;
+use tinykv_command::stamp::{Stamp, Tree};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
 use tinykv_lsm::LsmError;
@@ -40,12 +41,15 @@ struct Turn {
     now: PlacementTime,
     /// The entry that must be applied before the calls are answered, if any.
     effects: Option<Box<Effects>>,
+    /// Whether a watched key was found unchanged.
+    has_validated: bool,
 }
 
 /// The conditions under which a turn is evaluated.
 #[derive(Clone)]
 struct Conditions {
     seed: u64,
+    tree: Tree,
     pace: BudgetClass,
     /// Whether this store's disk has space for more data.
     has_space: bool,
@@ -58,6 +62,7 @@ struct Conditions {
 /// The records of one region in a snapshot.
 struct RegionRecords<'a> {
     view: &'a View<'a>,
+    tree: Tree,
     now: PlacementTime,
     /// The keys that were read; a key may appear twice.
     checks: Vec<Check>,
@@ -69,6 +74,7 @@ struct RegionRecords<'a> {
     needs_disk: bool,
     read_failure: Option<Step>,
     has_space: bool,
+    has_validated: bool,
 }
 
 impl UnitService {
@@ -96,11 +102,21 @@ impl UnitService {
         pace: BudgetClass,
         lane: Option<Lane>,
     ) -> Result<Vec<Outcome>, ServeError> {
+        // The snapshot has at least the entries up to this index.
+        let applied = if calls.iter().any(|call| has_stamps(call)) {
+            let entry = self.check_local_leader(&to.target)?;
+            Some(entry.reads().with(|it| it.progress().applied))
+        } else {
+            None
+        };
         let Turn {
             batch,
             now,
             effects,
-        } = self.evaluate_turn(to, calls, pace, lane).await?;
+            has_validated,
+        } = self
+            .evaluate_turn(to, Arc::clone(&calls), pace, lane)
+            .await?;
         if let Some(span) = batch.spans.first() {
             let spans = &self.state.splitter.unit_spans;
             spans.record(to.target.region, span, self.shared.platform.now());
@@ -110,13 +126,36 @@ impl UnitService {
             return Ok(outcomes);
         };
         let changed: Vec<Bytes> = effects.changes.iter().map(|(key, _)| key.clone()).collect();
-        let reply = self
-            .write(&to.target, Operation::Effects(effects), now, to.deadline)
-            .await;
+        let (target, operation) = (&to.target, Operation::Effects(effects));
+        // Replicas compare only values. An entry after the snapshot could therefore write a watched key unseen.
+        let reply = match applied
+            .filter(|_| has_validated && !planted(Mutant::WatchIgnoresEntryInFlight))
+        {
+            Some(last) => {
+                Box::pin(self.write_after(target, operation, now, to.deadline, last)).await
+            }
+            None => self
+                .write(target, operation, now, to.deadline)
+                .await
+                .map(Some),
+        };
         if planted(Mutant::UnitAnsweredEarly) {
             return Ok(outcomes);
         }
-        let culprit = match reply? {
+        let Some(reply) = reply? else {
+            probe::hit("watch_met_an_entry_in_flight");
+            for (Outcome { step, .. }, call) in outcomes.iter_mut().zip(calls.iter()) {
+                if matches!(step, Step::Answer(_)) {
+                    *step = if has_stamps(call) {
+                        Step::NeedsLocks
+                    } else {
+                        Step::Later
+                    };
+                }
+            }
+            return Ok(outcomes);
+        };
+        let culprit = match reply {
             Reply::Effects(Verdict::Applied) => {
                 self.shared.blocked.key_waits.wake(&changed);
                 return Ok(outcomes);
@@ -151,6 +190,7 @@ impl UnitService {
         let has_script = calls
             .iter()
             .any(|call| call.units.iter().any(Unit::has_script));
+        let may_write = calls.iter().any(|call| call.may_write());
         let first = match lane {
             Some(lane) => FirstAttempt::Queued(lane),
             None if has_script => FirstAttempt::Disk,
@@ -161,6 +201,7 @@ impl UnitService {
         let state = Arc::clone(&self.state);
         let conditions = Conditions {
             seed: self.shared.platform.env().random_u64(),
+            tree: self.tree(),
             pace,
             has_space: !self.lacks_space(to.target.region),
             form: self.shared.cluster.string_form(),
@@ -178,16 +219,26 @@ impl UnitService {
             }
             Ok(turn)
         };
-        self.read(
-            &to.target,
-            to.deadline,
-            first,
-            |_| Ok(()),
-            work,
-            record_traffic,
-        )
-        .await
+        let (target, deadline) = (&to.target, to.deadline);
+        if !may_write {
+            return self
+                .read(target, deadline, first, |_| Ok(()), work, record_traffic)
+                .await;
+        }
+        // An entry checks the reads of its turn, so only replies without one need a confirmation.
+        let (turn, read) = self
+            .read_unconfirmed(target, deadline, first, |_| Ok(()), work, record_traffic)
+            .await?;
+        let is_answer = |outcome: &Outcome| matches!(outcome.step, Step::Answer(_));
+        if turn.effects.is_none() && turn.batch.outcomes.iter().any(is_answer) {
+            Box::pin(self.confirm_read(target, read, deadline)).await?;
+        }
+        Ok(turn)
     }
+}
+
+fn has_stamps(call: &Call) -> bool {
+    call.units.iter().any(|unit| !unit.stamps.is_empty())
 }
 
 fn evaluate(
@@ -198,6 +249,7 @@ fn evaluate(
 ) -> Result<Turn, ViewError> {
     let Conditions {
         seed,
+        tree,
         pace,
         has_space,
         form,
@@ -219,6 +271,7 @@ fn evaluate(
     let now = reached.max(view.now).max(PlacementTime(1));
     let mut records = RegionRecords {
         view,
+        tree,
         now,
         checks: Vec::new(),
         check_bytes: 0,
@@ -227,6 +280,7 @@ fn evaluate(
         needs_disk: false,
         read_failure: None,
         has_space,
+        has_validated: false,
     };
     let mut batch = Evaluation::new(&units.options, &mut records, view.memory, now, seed, class)
         .with_string_form(form)
@@ -258,6 +312,7 @@ fn evaluate(
         batch,
         now,
         effects,
+        has_validated: records.has_validated,
     })
 }
 
@@ -346,6 +401,17 @@ impl Source for RegionRecords<'_> {
             .map_err(|it| self.fail(it))
     }
 
+    fn has_changed(&mut self, key: &Bytes, stamp: Stamp) -> Result<bool, Unavailable> {
+        // The leader has changed since `WATCH`. A transaction can ask the store that made the stamp.
+        if stamp != Stamp::default() && stamp.tree.store != self.tree.store {
+            return Err(self.stop(Step::NeedsLocks));
+        }
+        let has_changed = self.view.has_changed(self.tree, key, stamp);
+        let has_changed = has_changed.map_err(|it| self.fail(it))?;
+        self.has_validated |= !has_changed;
+        Ok(has_changed)
+    }
+
     fn recover_for_removal(&mut self, key: &Bytes) -> Result<bool, Unavailable> {
         let Some(Step::Unreadable(ViewError::Engine(LsmError::Corruption { .. }))) =
             self.read_failure
@@ -378,6 +444,11 @@ impl Records for RegionRecords<'_> {
                 .take()
                 .expect("every failed read leaves its reason"),
         )
+    }
+
+    fn stamp(&self, _: &Bytes) -> Stamp {
+        // The digest shows whether a watched key has expired.
+        self.view.stamp(self.tree, None)
     }
 
     fn knows_time(&self) -> bool {

@@ -1,9 +1,9 @@
-//! The records that a transaction has read under its locks.
+//! The records that a transaction has read, under its locks or with stamps.
 //!
-//! A key that is not locked yet is a *miss*. The evaluation continues with the local replica's value as a
+//! A key that is not read yet is a *miss*. The evaluation continues with the local replica's value as a
 //! guess, to find further misses, and its result is discarded.
 //!
-//! Pages come from the local replica if that has the locked head, even as a follower: a head's revision
+//! Pages come from the local replica if that has the same head, even as a follower: a head's revision
 //! determines all its pages. Otherwise they are fetched from the leader.
 
 use std::cell::Cell;
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tinykv_command::effects::PageId;
 use tinykv_command::limits::Allowance;
 use tinykv_command::locking::Serial;
+use tinykv_command::stamp::Stamp;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::engine;
 use tinykv_lsm::Snapshot;
@@ -29,7 +30,7 @@ use crate::units::batch::{Batch, Records, Step};
 /// The memory of a missed key, whose bytes the workspace counts.
 const MISS_BYTES: usize = 64;
 
-/// The locked keys of a transaction.
+/// The keys that a transaction has read.
 #[derive(Clone, Default)]
 pub(super) struct LockedKeys {
     /// The time at which the units run.
@@ -39,12 +40,23 @@ pub(super) struct LockedKeys {
     /// Whether the coordinator's disk had space when the transaction began.
     pub(super) has_space: bool,
     pub(super) keys: BTreeMap<Bytes, LockedKey>,
+    /// The watched keys that were unchanged since these stamps when they were locked.
+    pub(super) unchanged: BTreeSet<(Bytes, Stamp)>,
 }
 
-/// A locked key.
+/// The way in which a transaction knows that a key is still as it was read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// It has this lock.
+    Locked(Serial),
+    /// It validates the read before it replies or commits. `time` is that of the key's region.
+    Stamped { stamp: Stamp, time: PlacementTime },
+}
+
+/// A key that was read.
 #[derive(Clone)]
 pub(super) struct LockedKey {
-    pub(super) serial: Serial,
+    pub(super) hold: Hold,
     pub(super) value: Option<StoredValue>,
     /// The part of a string that `value` has.
     pub(super) loaded_part: ValuePart,
@@ -97,6 +109,24 @@ pub(super) struct LockedRecords<'a> {
     memory: &'a EvaluationMemory,
 }
 
+impl LockedKeys {
+    /// Returns the serial of a key's lock, if it is locked.
+    pub(super) fn serial(&self, key: &Bytes) -> Option<Serial> {
+        match self.keys.get(key)?.hold {
+            Hold::Locked(serial) => Some(serial),
+            Hold::Stamped { .. } => None,
+        }
+    }
+
+    /// Returns the locked keys in ascending order.
+    pub(super) fn locked(&self) -> impl Iterator<Item = &Bytes> {
+        let is_locked = |held: &LockedKey| matches!(held.hold, Hold::Locked(_));
+        self.keys
+            .iter()
+            .filter_map(move |(key, held)| is_locked(held).then_some(key))
+    }
+}
+
 impl Misses {
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.pages.is_empty()
@@ -124,10 +154,10 @@ impl<'a> LockedRecords<'a> {
         self.held.time
     }
 
-    /// Returns the misses of an evaluation, which include the unlocked keys that it has created.
+    /// Returns the misses of an evaluation, which include the unlocked keys that it has written.
     pub(super) fn into_misses(mut self, batch: &Batch) -> Misses {
         for (key, _) in &batch.changes.keys {
-            if !self.held.keys.contains_key(key) {
+            if self.held.serial(key).is_none() {
                 self.misses
                     .keys
                     .entry(key.clone())
@@ -192,6 +222,10 @@ impl Source for LockedRecords<'_> {
         self.misses.pages.entry(key.clone()).or_default().insert(id);
         Err(Unavailable)
     }
+
+    fn has_changed(&mut self, key: &Bytes, stamp: Stamp) -> Result<bool, Unavailable> {
+        Ok(!self.held.unchanged.contains(&(key.clone(), stamp)))
+    }
 }
 
 impl Records for LockedRecords<'_> {
@@ -203,6 +237,14 @@ impl Records for LockedRecords<'_> {
     fn take_read_failure(&mut self) -> Option<Step> {
         assert!(!self.misses.is_empty(), "only a miss fails a read");
         None
+    }
+
+    /// A lock has no stamp, so a `WATCH` that conflicts have driven to locks makes its `EXEC` fail.
+    fn stamp(&self, key: &Bytes) -> Stamp {
+        match self.held.keys.get(key).map(|it| it.hold) {
+            Some(Hold::Stamped { stamp, .. }) => stamp,
+            Some(Hold::Locked(_)) | None => Stamp::default(),
+        }
     }
 
     fn knows_time(&self) -> bool {

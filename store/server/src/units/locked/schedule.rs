@@ -2,7 +2,7 @@
 //!
 //! Transactions with disjoint keys run side by side. This is only an optimisation: the locks themselves
 //! keep transactions apart. Once a region runs as many as it may, unrelated calls share them too, so a
-//! backlog makes each call cheaper.
+//! backlog makes each call cheaper. Batches of pipelines and calls with watched keys share them much earlier.
 //!
 //! Only a few groups that may be long run at a time. The others would wait for a slot, or make first attempts
 //! that cost as much as finishing a call. While they wait here, they can be refused in time.
@@ -28,7 +28,11 @@ const RUNNING_MAX: usize = 32;
 const STORE_RUNNING_MAX: usize = 128;
 const RUNNING_MIN: usize = 4;
 
-/// Maximum number of unrelated calls in a transaction. Each may add a Raft round in another region.
+/// Maximum number of a region's transactions that begin with a [batch](Group::is_batch). Each writes to most of
+/// the regions that the next would, so sharing saves their entries.
+const BATCHES_MAX: usize = 4;
+
+/// Maximum number of unrelated calls in a transaction. Each may make it wait for another transaction.
 const UNRELATED_CALLS_MAX: usize = 16;
 
 /// Number of waiting calls that are considered for a running transaction.
@@ -71,6 +75,11 @@ pub(super) struct Group {
     cost: Cost,
     /// See [`Arrival::Promoted`].
     pub(super) is_promoted: bool,
+    /// Whether the group began with a pipeline across regions, or with watched keys. Those have come here because
+    /// the region's log was busy, and a transaction for each would keep it so.
+    is_batch: bool,
+    /// Whether the call may need a silent region, and so shares no transaction.
+    is_apart: bool,
 }
 
 #[derive(Default)]
@@ -79,6 +88,8 @@ struct RegionQueue {
     running: Vec<Arc<BTreeSet<Bytes>>>,
     /// The number of running groups that may be long.
     running_long: usize,
+    /// The number of running groups that are [batches](Group::is_batch).
+    running_batches: usize,
     /// Groups of one call each, in the order of their arrival. Promoted ones come first.
     waiting: Vec<Group>,
     /// The number of groups that have finished, and of those among them that may have been long.
@@ -138,7 +149,11 @@ impl Schedule {
         };
         job.wait.observe(lane.finished_for(cost), waiting);
         let wait = job.wait;
+        let is_apart = job.call.units_max == Some(1);
+        let has_watch = job.call.units.iter().any(|it| !it.watched.is_empty());
         let group = Group {
+            is_batch: (job.call.spans_regions || has_watch) && cost == Cost::Quick && !is_apart,
+            is_apart,
             home: job.home(),
             jobs: vec![job],
             keys: Arc::new(keys),
@@ -201,16 +216,19 @@ impl Schedule {
             waiting,
             finished,
             apart_until,
+            running_batches,
             ..
         } = lane;
         let takes_unrelated = running.len() >= running_max && finished >= apart_until;
+        let takes_batches = group.is_batch && *running_batches >= BATCHES_MAX;
         running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         let mut oldest = None::<Arc<BTreeSet<Bytes>>>;
         let absorb = |other: &mut Group| {
-            let may_share = takes_unrelated
-                && group.jobs.len() < UNRELATED_CALLS_MAX
+            let may_share = ((takes_batches && other.is_batch)
+                || (takes_unrelated && group.jobs.len() < UNRELATED_CALLS_MAX))
                 && oldest.iter().all(|keys| keys.is_disjoint(&other.keys));
             let joins = ![group.cost, other.cost].contains(&Cost::Long)
+                && !(group.is_apart || other.is_apart)
                 && group.jobs.len() < CALLS_MAX
                 && group.keys.len() < KEYS_MAX
                 && (may_share || !group.keys.is_disjoint(&other.keys))
@@ -236,6 +254,7 @@ impl Schedule {
         let lane = lanes.entry(group.home).or_default();
         lane.running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         lane.finished += 1;
+        lane.running_batches -= usize::from(group.is_batch);
         if group.cost != Cost::Quick {
             lane.running_long -= 1;
             lane.finished_long += 1;
@@ -268,13 +287,16 @@ impl RegionQueue {
             .first()
             .map(|it| Arc::clone(&it.keys));
         let (running, running_long) = (&mut self.running, &mut self.running_long);
+        let running_batches = &mut self.running_batches;
         let starts = |group: &mut Group| {
             let mut taken = running.iter().chain(&oldest);
             let is_free = running.len() < running_max
                 && (group.cost == Cost::Quick || *running_long < long_max)
+                && (!group.is_batch || *running_batches < BATCHES_MAX)
                 && taken.all(|keys| keys.is_disjoint(&group.keys));
             if is_free {
                 *running_long += usize::from(group.cost != Cost::Quick);
+                *running_batches += usize::from(group.is_batch);
                 running.push(Arc::clone(&group.keys));
             } else if oldest.is_none() {
                 oldest = Some(Arc::clone(&group.keys));

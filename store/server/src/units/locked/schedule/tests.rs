@@ -93,6 +93,26 @@ fn a_backlog_of_unrelated_calls_shares_transactions_until_one_fails() {
     assert_eq!(next.jobs.len(), 1);
 }
 
+#[test]
+fn waiting_batches_share_a_transaction_unless_they_may_need_a_silent_region() {
+    let (schedule, mut running) = (Schedule::new(2, RULE), Vec::new());
+    for key in 0..40 {
+        let call = Arc::new(Call {
+            spans_regions: true,
+            units_max: (key == 39).then_some(1),
+            ..Call::default()
+        });
+        running.extend(arrive(&schedule, &call, key % 39, Arrival::New).1);
+    }
+    assert_eq!(running.len(), BATCHES_MAX);
+    schedule.absorb_waiting(&mut running[0], Duration::ZERO);
+    assert_eq!(running[0].jobs.len(), 40 - BATCHES_MAX);
+    let mut apart = schedule.finish(&running[0], false).remove(0);
+    push(&schedule, [0].into_iter());
+    schedule.absorb_waiting(&mut apart, Duration::ZERO);
+    assert_eq!(apart.jobs.len(), 1);
+}
+
 /// Adds new calls of one cost, and returns them and the groups that start.
 fn push_with(
     schedule: &Schedule,
