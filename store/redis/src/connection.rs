@@ -1,8 +1,8 @@
 //! Serves one client connection.
 //!
-//! A single task owns the connection. It reads when there is room, starts the calls that are ready,
-//! and writes the replies. All calls of one read are started together, so those for another store
-//! share a message, and all replies that are ready leave in one write. If a client does not read
+//! A single task owns the connection. It reads when there is room, runs one call at a time, and writes
+//! the replies. The commands that are waiting when a call starts share it, and all replies that are
+//! ready leave in one write. If a client does not read
 //! its replies, no calls start beyond the connection's limits, and further commands are only [read
 //! ahead](read_ahead). An idle connection holds no buffer.
 
@@ -14,7 +14,6 @@ mod memory;
 mod overdraft;
 mod pipeline;
 mod read_ahead;
-mod read_order;
 mod redirects;
 mod reply_sizes;
 mod signals;
@@ -46,8 +45,10 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::clients::{Client, Endpoints};
+use crate::cluster::units::CALL_UNITS_MAX;
 use crate::execute::Executor;
 use crate::execute::jobs::ConnectionState;
+use crate::execute::outage::Outage;
 use crate::limits::{
     COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX,
     DRAIN_TIME_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX, READ_AHEAD_BYTES_MAX,
@@ -58,7 +59,7 @@ use crate::protocol::parser::RequestParser;
 use crate::pubsub::Subscriber;
 use commands::DeferredCommand;
 use large_replies::LargeReplies;
-use pipeline::{Pipeline, SequenceNumber};
+use pipeline::Pipeline;
 use read_ahead::{InputMode, ReadAhead};
 
 pub(crate) use memory::MemoryBudget;
@@ -73,24 +74,22 @@ const WRITE_RESERVE_BYTES_MAX: usize = 4 << 10;
 /// long pipeline would otherwise keep other tasks from running.
 const READS_PER_BUDGET_UNIT: usize = 4;
 
-/// The calls of a connection that are in flight.
+/// The call of a connection that is in flight, if any.
 type Calls<'a> = FuturesUnordered<BoxFuture<'a, FinishedCall>>;
 
 /// A call whose replies are not in the pipeline yet.
 struct FinishedCall {
-    number: SequenceNumber,
-    completion: Completion,
-    /// The call, if it may be postponed and run again.
+    /// The replies to the leading commands. There is none only if the connection is closing while a command
+    /// is blocked.
+    replies: Vec<Reply>,
+    /// Whether the call has answered only some of its reads, as after a write to one of their keys.
+    is_cut: bool,
+    /// The regions that have made the last of those commands fail.
+    outage: Option<Outage>,
+    /// The first command, if the call may be postponed and run again.
     read: Option<Call>,
     /// The memory for which the call has waited.
     reservation: Option<Reservation>,
-}
-
-/// The result of a call.
-enum Completion {
-    Call(Reply),
-    /// See [`crate::execute::jobs::Runner::run`].
-    Jobs(Vec<Reply>),
 }
 
 /// Serves a connection until either side closes it.
@@ -137,7 +136,8 @@ async fn exchange<'a>(
             consume_budget().await;
         }
         connection.yield_at = None;
-        if std::mem::take(&mut connection.must_yield) {
+        let must_yield = std::mem::take(&mut connection.must_yield);
+        if must_yield {
             yield_now().await;
         }
         if connection.is_finished() {
@@ -152,7 +152,12 @@ async fn exchange<'a>(
         let (input, decide_at) = connection.next_input();
         let looks = connection.waits_for_memory(input);
         let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + MEMORY_POLL_INTERVAL));
-        let wake_at = wake_at.into_iter().chain(stall_check).min();
+        // Planning continues after a yield, even if the socket and the call have nothing new.
+        let resume_at = must_yield.then(Instant::now);
+        let wake_at = [wake_at, stall_check, resume_at]
+            .into_iter()
+            .flatten()
+            .min();
         verdict = verdict.or_else(|| connection.check_login());
         greeting = greeting.or_else(|| connection.greet_stores());
         let is_stranger = connection.unauthenticated_bytes.is_some();
@@ -246,6 +251,8 @@ struct Connection<'a> {
     parser: RequestParser,
     pipeline: Pipeline,
     deferred: local_reads::DeferredReads<'a>,
+    /// Maximum number of commands in the next call. It falls while calls answer few of theirs.
+    batch_max: usize,
     timings: timings::Timings,
     large: LargeReplies,
     /// Encoded replies waiting to be written.
@@ -307,6 +314,7 @@ impl<'a> Connection<'a> {
             parser: RequestParser::new(executor.shared.arguments_max),
             pipeline: Pipeline::default(),
             deferred: local_reads::DeferredReads::default(),
+            batch_max: CALL_UNITS_MAX,
             timings: timings::Timings::default(),
             large: LargeReplies::new(&memory.replies),
             out: BytesMut::new(),
@@ -321,9 +329,9 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Returns the memory of the pending commands and their replies, including the expected ones.
+    /// Returns the memory of the pending commands and their replies.
     fn pending_bytes(&self) -> usize {
-        self.pipeline.bytes() + self.pipeline.expected_bytes() + self.out.len()
+        self.pipeline.bytes() + self.out.len()
     }
 
     /// Encodes the replies that are ready to be sent.
@@ -424,7 +432,7 @@ impl<'a> Connection<'a> {
     fn waits_for_memory(&mut self, input: Option<InputMode>) -> bool {
         let waits = input.is_none()
             && !self.has_output()
-            && self.pipeline.running_count() == 0
+            && !self.pipeline.is_running()
             && self.reading
             && !self.is_paused();
         if !waits {

@@ -5,6 +5,7 @@
 //! * [`local`] answers short reads from this store's own replicas while they are parsed.
 //! * [`jobs`] executes units, blocking commands and scripts.
 //! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`] and [`clients`].
+//! * [`outage`] names the waiting commands that an unavailable region fails.
 
 pub(crate) mod access;
 mod acl;
@@ -19,6 +20,7 @@ mod info;
 pub(crate) mod jobs;
 pub(crate) mod local;
 pub(crate) mod metrics;
+pub(crate) mod outage;
 mod scan;
 
 use std::sync::Arc;
@@ -27,6 +29,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tinykv_client::RawClient;
+use tinykv_client::routing::StoreId;
 use tinykv_env::Env;
 use tinykv_process::memory::MemoryMonitor;
 use tokio::sync::Semaphore;
@@ -98,8 +101,6 @@ pub struct ServerParts {
     pub message_bytes_max: usize,
     /// The source of the cluster's settings.
     pub settings: Arc<dyn ClusterSettings>,
-    /// Whether commands with several keys are atomic across regions.
-    pub is_atomic: bool,
 }
 
 /// Executes the calls of all connections. Fields without a comment are those of [`ServerParts`].
@@ -145,13 +146,13 @@ impl Executor {
             Arc::clone(&parts.env),
             parts.clock.clone(),
             parts.message_bytes_max,
+            Some(StoreId(parts.store)),
         );
         let shared = Arc::new(Shared {
             clock: parts.clock,
             clients: Clients::new(parts.store, parts.bytes_max),
             is_cluster_mode: parts.is_cluster_mode,
             refuses_scripts: !parts.allows_scripts,
-            is_atomic: parts.is_atomic,
             transaction_bytes_max: sender
                 .message_bytes_max()
                 .saturating_sub(MESSAGE_SLACK_BYTES),

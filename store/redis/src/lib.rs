@@ -6,7 +6,7 @@
 //! `redis-cli` sets. A point read that this store can answer without waiting bypasses the client,
 //! through [`LocalReads`].
 //!
-//! All commands on keys but plain reads and puts are [`units`], which the leaders execute.
+//! All other commands on keys, except a lone `GET` or `SET`, are [`units`], which the leaders execute.
 //!
 //! # Layers
 //!
@@ -27,17 +27,16 @@
 //! # Guarantees
 //!
 //! * Replies mean the same as in the other interfaces. Success means that the write is durable on a
-//!   majority, `-UNDETERMINED` that its outcome is unknown, and `-PARTIAL` that only some keys were
-//!   written. Any other error means that nothing was changed. The connection stays usable after
-//!   each of them. The server resends only units, which still run once.
-//! * Single commands are linearizable. Unlike in Redis, `MSET`, `MGET`, `DEL` and `EXISTS` are
-//!   by default atomic only within each region, and their error reports how much was applied. `EXEC`,
-//!   scripts and other units are atomic: they use one log entry, or locks if the keys span
-//!   several regions. Each `SCAN` reply is a snapshot, and every key that exists throughout the
-//!   scan is returned exactly once.
-//! * Replies are sent in command order, and each is the same as if the connection's commands had
-//!   run sequentially. Pipelined plain reads and puts of different keys run concurrently, so another
-//!   connection may observe the later one first. Nothing overtakes a unit or is overtaken by one.
+//!   majority, and `-UNDETERMINED` that its outcome is unknown. `-PARTIAL` means that a command which is
+//!   never atomic, such as an `EXEC` with a flush, has stopped halfway. Any other error means that nothing
+//!   was changed. The connection stays usable after each of them. The server resends only units, which
+//!   still run once.
+//! * Commands, `EXEC` and scripts are atomic and linearizable. A write uses one log entry, or locks if its
+//!   keys span several regions. A read of several regions is validated, and takes locks only after a
+//!   conflict. Each `SCAN` reply is a snapshot, and every key that exists throughout the scan is returned
+//!   exactly once.
+//! * A connection's commands take effect in order, and their replies are sent in that order. They fail
+//!   one by one.
 //! * Memory is allocated only for bytes received, never for an announced length. See `limits` for
 //!   the behavior at each limit.
 

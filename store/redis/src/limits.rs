@@ -10,9 +10,6 @@ pub(super) const CONNECTIONS_MAX: usize = 10_000;
 /// Maximum number of running or waiting commands per connection. At the limit, reading pauses.
 pub(super) const COMMANDS_PER_CONNECTION_MAX: usize = 1_024;
 
-/// Maximum number of concurrent calls per connection. Further calls wait.
-pub(super) const CALLS_PER_CONNECTION_MAX: usize = 64;
-
 /// Maximum number of concurrent calls across all connections.
 pub(super) const CALLS_MAX: usize = 4_096;
 
@@ -28,8 +25,7 @@ pub(super) const BUDGET_BYTES_PER_ARGUMENT: usize = 1_024;
 pub(super) const MESSAGE_SLACK_BYTES: usize = 1 << 20;
 
 /// Maximum bytes of commands and replies per connection. At the limit, reading pauses and no
-/// further call starts. The replies to in-flight reads are estimated from earlier ones. A single
-/// command or reply may exceed the limit.
+/// further call starts. A single command, and the replies of one call, may exceed the limit.
 pub(super) const CONNECTION_BYTES_MAX: usize = 1 << 20;
 
 /// Time after which a connection stops planning commands, and lets the other tasks of its thread run.

@@ -37,7 +37,7 @@ use tinykv_types::reply::{Protocol, Reply};
 use crate::pubsub::Kind;
 
 pub(super) use acl::AclQuery;
-pub(super) use call::{Access, Call, Page, TimeUnit};
+pub(super) use call::{Call, Page, TimeUnit};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use commands::first_key;
 pub(super) use config::{SLOW_LOG_CAPACITY, SLOW_LOG_THRESHOLD};
@@ -45,7 +45,7 @@ pub(super) use direct::{byte_range, command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, words_memory_bytes};
 pub(super) use server::{CommandStats, Sections, ServerInfo};
 pub(super) use session::{Session, Shared};
-pub(super) use transaction::WatchedKeys;
+pub(super) use transaction::{WatchedKey, WatchedKeys};
 
 /// The name under which the metrics count unknown commands.
 const UNKNOWN: &str = "unknown";
@@ -123,10 +123,7 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
         return (UNKNOWN, Action::Drop);
     }
     let is_ordinary = !(session.is_queueing() || session.is_in_subscriber_mode());
-    if is_ordinary
-        && let Some((name, call)) = direct::plan(words, session.database)
-        && !(session.shared.is_atomic && call.has_several_keys())
-    {
+    if is_ordinary && let Some((name, call)) = direct::plan(words, session.database) {
         return (name, Action::Call(call));
     }
     let Some(spec) = find(name) else {

@@ -12,9 +12,7 @@ use crate::{binary, within_limit};
 #[test]
 fn clients_of_different_stores_see_each_other() {
     let planned = Cluster::new(binary(), 1, 3).expect("a plan");
-    let cluster = within_limit(scenario::start(
-        planned.with_store_arguments(&["--resp-atomic=on"]),
-    ));
+    let cluster = within_limit(scenario::start(planned));
     within_limit(split(&cluster.placements(), &["j"], SPLIT_LIMIT));
     several_keys_change_at_once(&cluster);
     scripts_count_subscribers(&cluster);

@@ -84,11 +84,7 @@ impl FunctionStore {
             return Ok(evaluate(libraries, words).await?.0);
         }
         for _ in 0..ATTEMPTS_MAX {
-            let pairs = self
-                .client
-                .batch_get_uncut(keys().to_vec())
-                .await
-                .map_err(error_reply)?;
+            let pairs = self.client.get_many(keys()).await.map_err(error_reply)?;
             let find = |key| Some(pairs.iter().find(|pair| pair.0 == key)?.1.clone());
             let [record, old_checksum] = keys().map(find);
             // A flush also removes a damaged record.

@@ -1,12 +1,12 @@
 //! Converts failed calls into error replies for Redis clients.
 //!
 //! `UNDETERMINED` means that the write may have been applied, may be applied later, or may never
-//! be; it is applied at most once. `PARTIAL` means that only some of several keys were written, and
+//! be; it is applied at most once. `PARTIAL` means that only the first parts of a command were executed, and
 //! no client retries it automatically. Every other error means that nothing was changed. Among
 //! those, `TRYAGAIN` means that the stores could not serve the call in time but may later, and many
 //! clients retry it.
 
-use tinykv_client::{BatchError, Error, Reason, StepsError};
+use tinykv_client::{Error, Reason, StepsError};
 use tinykv_command::archive::CLOSED_REASON;
 use tinykv_types::reply::Reply;
 
@@ -18,7 +18,7 @@ const ATTEMPT_LOG_BYTES_MAX: usize = 1_024;
 /// The result of a call: its normal reply, or the error reply to send instead.
 pub(crate) type Outcome = Result<Reply, Reply>;
 
-/// Converts the error of a single-key call or of a multi-key read.
+/// Converts the error of a raw call.
 pub(crate) fn from_error(error: &Error) -> Reply {
     match error {
         Error::DefinitelyNot {
@@ -60,18 +60,6 @@ pub(crate) fn from_steps_error(error: StepsError) -> Reply {
             Reply::coded_error(format!(
                 "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions"
             ))
-        }
-    }
-}
-
-/// Converts the error of a multi-key write, which may have been partly applied.
-pub(crate) fn from_batch_error(error: &BatchError) -> Reply {
-    if error.is_undetermined() {
-        undetermined_reply(&error.to_string())
-    } else {
-        match (&error.failed[..], error.applied.is_empty()) {
-            ([one, ..], true) => from_error(&one.error),
-            _ => Reply::coded_error(format!("PARTIAL {}", one_line(&error.to_string()))),
         }
     }
 }
@@ -125,8 +113,7 @@ fn one_line(story: &str) -> String {
 mod tests {
     use std::time::Duration;
 
-    use bytes::Bytes;
-    use tinykv_client::{AttemptLog, Doubt, FailedPart, Tried};
+    use tinykv_client::{AttemptLog, Doubt, Tried};
 
     use super::*;
 
@@ -162,49 +149,6 @@ mod tests {
             text(from_error(&doubtful())),
             "UNDETERMINED the write may or may not have been applied: no answer within 1000 ms"
         );
-        let batch = BatchError {
-            applied: vec![Bytes::from_static(b"a")],
-            failed: vec![
-                FailedPart {
-                    keys: vec![Bytes::from_static(b"b")],
-                    error: refused(Reason::NoLeader),
-                },
-                FailedPart {
-                    keys: vec![Bytes::from_static(b"c")],
-                    error: doubtful(),
-                },
-            ],
-        };
-        let told = text(from_batch_error(&batch));
-        assert!(
-            told.starts_with("UNDETERMINED 1 keys were written, 1 were not, the outcome for 1"),
-            "{told}"
-        );
-    }
-
-    #[test]
-    fn a_partly_applied_batch_returns_partial_instead_of_tryagain() {
-        let key = |key: &'static str| Bytes::from_static(key.as_bytes());
-        let mut batch = BatchError {
-            applied: vec![key("a")],
-            failed: vec![FailedPart {
-                keys: vec![key("b")],
-                error: refused(Reason::NoLeader),
-            }],
-        };
-        let partly = text(from_batch_error(&batch));
-        assert!(
-            partly.starts_with("PARTIAL 1 keys were written"),
-            "{partly}"
-        );
-        batch.applied.clear();
-        let other = FailedPart {
-            keys: vec![key("c")],
-            error: refused(Reason::NoLeader),
-        };
-        batch.failed.push(other);
-        let nothing = text(from_batch_error(&batch));
-        assert!(nothing.starts_with("TRYAGAIN "), "{nothing}");
     }
 
     #[test]

@@ -5,27 +5,31 @@
 
 mod error;
 mod retry;
+mod runs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use tinykv_client::RawClient;
-use tinykv_client::routing::{Point, Route};
+use tinykv_client::routing::{Point, Route, StoreId};
 use tinykv_command::value::PlacementTime;
 use tinykv_env::{Env, OsEnv};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{Attempts, Waiter};
 use tinykv_types::script::ScriptId;
 use tinykv_types::unit::{Grants, Unit, UnitResult};
 
 use crate::cluster::clock::Clock;
 use crate::pubsub::Hub;
+use runs::{Footprint, Run};
 
 pub use error::SendError;
 
 /// Maximum number of units in a call.
-pub(crate) const CALL_UNITS_MAX: usize = 256;
+pub(crate) const CALL_UNITS_MAX: usize = 1_024;
 
 /// Maximum size of the words in a call of several units.
 pub(crate) const CALL_BYTES_MAX: usize = 1 << 20;
@@ -33,10 +37,7 @@ pub(crate) const CALL_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of an encoded call. Stores with little memory accept less.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Number of changes of region above which one transaction under locks is faster than a call for each.
-const REGION_CHANGES_MAX: usize = 8;
-
-/// Runs units on a cluster whose version is at least 6.
+/// Runs units on a cluster.
 #[derive(Debug)]
 pub struct Sender {
     client: RawClient,
@@ -48,6 +49,8 @@ pub struct Sender {
     /// The nonce of the next call. It starts at a random number.
     next_nonce: AtomicU64,
     message_bytes_max: usize,
+    /// The store in which the sender runs, if any.
+    store: Option<StoreId>,
 }
 
 /// The data that accompanies the units of a call.
@@ -69,7 +72,13 @@ impl Sender {
     /// Creates a sender that learns placement's time from the leaders. Units run with the grants of the
     /// client's credentials.
     pub fn new(client: RawClient) -> Sender {
-        Sender::for_store(client, OsEnv::shared(), Clock::default(), MESSAGE_BYTES_MAX)
+        Sender::for_store(
+            client,
+            OsEnv::shared(),
+            Clock::default(),
+            MESSAGE_BYTES_MAX,
+            None,
+        )
     }
 
     pub(crate) fn for_store(
@@ -77,6 +86,7 @@ impl Sender {
         env: Arc<dyn Env>,
         clock: Clock,
         message_bytes_max: usize,
+        store: Option<StoreId>,
     ) -> Sender {
         Sender {
             next_nonce: AtomicU64::new(env.random_u64()),
@@ -85,6 +95,7 @@ impl Sender {
             clock,
             offset_ms: AtomicU64::new(0),
             message_bytes_max: message_bytes_max.min(MESSAGE_BYTES_MAX),
+            store,
         }
     }
 
@@ -126,52 +137,119 @@ impl Sender {
         sent.pop().expect("the first unit always has a result")
     }
 
-    /// Like [`Sender::run_some`], with grants and scripts.
+    /// Like [`Sender::run_some`], with grants and scripts. A failure that has changed nothing is the result of
+    /// the first unit only, because the others may need other regions.
     pub(crate) async fn run_leading(
         &self,
         mut units: Vec<Unit>,
         attachments: &Attachments,
     ) -> Vec<SendResult> {
-        let neighbours = match self.same_region_count(&units).await {
-            Ok(neighbours) => neighbours,
+        if units.len() == 1 {
+            return self.run_at_home(units, attachments).await;
+        }
+        let (footprints, homes) = match self.locate(&units).await {
+            Ok(located) => located,
             Err(error) => return vec![Err(error.into()); units.len()],
         };
-        units.truncate(neighbours.unwrap_or(units.len()));
-        let start = |units| {
-            let grants = attachments.grants.clone();
-            let nonce = self.next_nonce.fetch_add(1, Ordering::Relaxed);
-            let mut attempts = Attempts::new(units, grants, self.now(), nonce);
-            attempts.call.recipients.may_ask = attachments.hub.is_some();
-            attempts.call.waiter = attachments.waiter;
-            attempts
-        };
-        let mut attempts = start(units);
-        attempts.call.spans_regions = neighbours.is_none();
+        if planted(Mutant::PipelineUnordered) {
+            let calls = units
+                .into_iter()
+                .map(|it| self.run_at_home(vec![it], attachments));
+            return join_all(calls).await.concat();
+        }
+        if let Run::AcrossRegions(count) = runs::first(&footprints) {
+            units.truncate(count);
+            let mut attempts = self.begin_call(units, attachments);
+            let call = &mut attempts.call;
+            call.spans_regions = true;
+            if let Some((_, home)) = homes.into_iter().rfind(|(at, _)| *at < count) {
+                (call.home, call.may_move) = (home, false);
+            }
+            match self.complete(&mut attempts, attachments).await {
+                Ok(results) => return results.into_iter().map(Ok).collect(),
+                Err(error @ SendError::Undetermined(_)) => return vec![Err(error); count],
+                // The cause may be a region that the first units do not need.
+                Err(_) => units = attempts.call.units,
+            }
+        }
+        units.truncate(runs::count_in_region(&footprints));
+        self.run_at_home(units, attachments).await
+    }
+
+    /// Sends units to the leader of their first key.
+    async fn run_at_home(&self, units: Vec<Unit>, attachments: &Attachments) -> Vec<SendResult> {
+        let mut attempts = self.begin_call(units, attachments);
         let mut outcome = self.complete(&mut attempts, attachments).await;
         if matches!(outcome, Err(SendError::Refused(_))) && attempts.call.units.len() > 1 {
             // A later unit may have caused the refusal.
             attempts.call.units.truncate(1);
-            attempts = start(attempts.call.units);
+            attempts = self.begin_call(attempts.call.units, attachments);
             outcome = self.complete(&mut attempts, attachments).await;
         }
         match outcome {
             Ok(results) => results.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(error); attempts.call.units.len()],
+            Err(error @ SendError::Undetermined(_)) => vec![Err(error); attempts.call.units.len()],
+            Err(error) => vec![Err(error)],
         }
     }
 
-    /// Returns the number of leading units whose first keys share a region, or `None` if the units
-    /// change region so often that they should run together under locks.
-    async fn same_region_count(
+    fn begin_call(&self, units: Vec<Unit>, attachments: &Attachments) -> Attempts {
+        let grants = attachments.grants.clone();
+        let nonce = self.next_nonce.fetch_add(1, Ordering::Relaxed);
+        let mut attempts = Attempts::new(units, grants, self.now(), nonce);
+        attempts.call.recipients.may_ask = attachments.hub.is_some();
+        attempts.call.waiter = attachments.waiter;
+        attempts
+    }
+
+    /// Returns the footprints of the leading units whose regions are known; at least one.
+    ///
+    /// Also returns the candidates for the home of a call across regions, each with the position of its unit: every
+    /// first key that this store leads and that is lower than the earlier ones. With the lowest, this store
+    /// coordinates the call, and most batches of its connections wait in the same region and can share a transaction.
+    async fn locate(
         &self,
         units: &[Unit],
-    ) -> Result<Option<usize>, tinykv_client::Error> {
-        if units.len() == 1 {
-            return Ok(Some(1));
+    ) -> Result<(Vec<Footprint>, Vec<(usize, Bytes)>), tinykv_client::Error> {
+        let (mut footprints, mut homes) = (Vec::new(), Vec::<(usize, Bytes)>::new());
+        let mut route = None::<Arc<Route>>;
+        for (at, unit) in units.iter().enumerate() {
+            let key = unit.declared_keys().next();
+            if let Some(key) = &key
+                && !route.as_ref().is_some_and(|it| it.bounds().contains(key))
+            {
+                let found = match self.client.route_of(key.clone()).await {
+                    Ok(found) => route.insert(found),
+                    Err(error) if at == 0 => return Err(error),
+                    Err(_) => break,
+                };
+                let leader = found.leader.and_then(|it| found.peer(it));
+                if leader.is_some_and(|it| Some(it.store) == self.store)
+                    && homes.last().is_none_or(|(_, lowest)| key < lowest)
+                {
+                    homes.push((at, key.clone()));
+                }
+            }
+            footprints.push(Footprint {
+                region: key.and(route.as_ref().map(|it| it.region)),
+                only_reads: !unit.needs_locks(),
+            });
         }
-        let homes: Vec<_> = units.iter().map(|it| it.declared_keys().next()).collect();
-        let runs = self.split_by_region(&homes, Option::as_ref).await?;
-        Ok((runs.len() <= 1 + REGION_CHANGES_MAX).then(|| runs[0].len()))
+        Ok((footprints, homes))
+    }
+
+    /// Returns the routes of sorted raw keys, each once.
+    pub(crate) async fn routes_of(
+        &self,
+        keys: &[Bytes],
+    ) -> Result<Vec<Arc<Route>>, tinykv_client::Error> {
+        let mut routes = Vec::<Arc<Route>>::new();
+        for key in keys {
+            if !routes.last().is_some_and(|it| it.bounds().contains(key)) {
+                routes.push(self.client.route_of(key.clone()).await?);
+            }
+        }
+        Ok(routes)
     }
 
     /// Splits `items` wherever the region of their raw keys changes. An item without a key stays with

@@ -7,7 +7,6 @@
 //!
 //! A client that stops reading a large reply is disconnected when others need the memory.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -16,8 +15,7 @@ use tinykv_process::memory::{MemoryPool, Reservation, UNRESERVED_BYTES_MAX};
 use tinykv_types::reply::Reply;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::pipeline::SequenceNumber;
-use super::{Completion, Connection, FinishedCall};
+use super::{Connection, FinishedCall};
 use crate::limits::{CONNECTION_BYTES_MAX, GRACE_PERIOD, MEMORY_WAIT_MAX};
 use crate::plan::Call;
 
@@ -31,8 +29,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct LargeReplies {
     reservation: Reservation,
-    /// The reads whose replies were dropped, with the size of each.
-    postponed: BTreeMap<SequenceNumber, usize>,
+    /// The size of the replies that the last call has dropped, if it was postponed.
+    postponed: Option<usize>,
     /// The time since which the socket has taken nothing.
     pub(super) stalled_since: Option<Instant>,
 }
@@ -41,32 +39,27 @@ impl LargeReplies {
     pub(super) fn new(pool: &MemoryPool) -> LargeReplies {
         LargeReplies {
             reservation: pool.charge(0),
-            postponed: BTreeMap::new(),
+            postponed: None,
             stalled_since: None,
         }
     }
 
-    /// Returns whether a read waits for memory. Calls then start one at a time.
+    /// Returns whether a read waits for memory.
     pub(super) fn has_postponed(&self) -> bool {
-        !self.postponed.is_empty()
+        self.postponed.is_some()
     }
 }
 
 impl<'a> Connection<'a> {
     /// Returns the future of a call. A read that is known to be large first waits for its memory.
-    pub(super) fn start_reserved(
-        &mut self,
-        number: SequenceNumber,
-        call: Call,
-    ) -> BoxFuture<'a, FinishedCall> {
-        // The connection's later replies are freed only after this one, so it must not wait for them.
+    pub(super) fn start_reserved(&mut self, call: Call) -> BoxFuture<'a, FinishedCall> {
+        // A connection that waited while it held memory could wait for itself.
         let may_wait = self.large.reservation.bytes() == 0;
-        let is_alone = matches!(call, Call::Job(_)) || self.pipeline.len() == 1;
-        let mut expected = self.large.postponed.remove(&number);
-        if expected.is_none() && may_wait && is_alone {
+        let mut expected = self.large.postponed.take();
+        if expected.is_none() && may_wait {
             expected = self.memory.reply_sizes.expected(&call, Instant::now());
         }
-        let (running, pool, link) = (self.start(number, call), &self.memory.replies, self.link);
+        let (running, pool, link) = (self.start(call), &self.memory.replies, self.link);
         let Some(bytes) = expected else {
             return running;
         };
@@ -91,8 +84,9 @@ impl<'a> Connection<'a> {
             let refusal =
                 "TRYAGAIN the unread replies of all connections together take too much memory";
             FinishedCall {
-                number,
-                completion: Completion::Call(Reply::coded_error(refusal)),
+                replies: vec![Reply::coded_error(refusal)],
+                is_cut: false,
+                outage: None,
                 read: None,
                 reservation,
             }
@@ -100,20 +94,15 @@ impl<'a> Connection<'a> {
         reserved.boxed()
     }
 
-    /// Reserves memory for a call's replies. Returns `None` if the call was postponed instead.
-    pub(super) fn keep_replies(&mut self, finished: FinishedCall) -> Option<Completion> {
-        let replies = match &finished.completion {
-            Completion::Call(reply) => std::slice::from_ref(reply),
-            Completion::Jobs(replies) => &replies[..],
-        };
-        if let (Some(read), Some(reply)) = (&finished.read, replies.first())
+    /// Reserves the `bytes` of a call's replies. Returns false if the call was postponed instead.
+    pub(super) fn keep_replies(&mut self, finished: &FinishedCall, bytes: usize) -> bool {
+        if let (Some(read), Some(reply)) = (&finished.read, finished.replies.first())
             && !matches!(reply, Reply::Error(_))
         {
             self.memory
                 .reply_sizes
                 .record(read, reply.size(), Instant::now());
         }
-        let bytes: usize = replies.iter().map(Reply::size).sum();
         let total = self.large.reservation.bytes() + bytes;
         // With this margin, the read of a growing collection is not postponed again and again.
         let is_reserved = finished
@@ -122,14 +111,13 @@ impl<'a> Connection<'a> {
             .is_some_and(|it| bytes <= 2 * it.bytes());
         match finished.read {
             _ if bytes <= UNRESERVED_BYTES_MAX => {}
-            Some(read) if !is_reserved && !self.large.reservation.try_grow_to(total) => {
-                self.large.postponed.insert(finished.number, bytes);
-                self.pipeline.postpone(finished.number, read, bytes);
-                return None;
+            Some(_) if !is_reserved && !self.large.reservation.try_grow_to(total) => {
+                self.large.postponed = Some(bytes);
+                return false;
             }
             _ => self.large.reservation.resize(total),
         }
-        Some(finished.completion)
+        true
     }
 
     /// Releases the memory of the replies that were sent.

@@ -1,215 +1,255 @@
-//! Answers a connection's short reads from this store's replicas.
+//! Answers the reads at the front of a connection's pipeline from this store's replicas.
 //!
-//! A leader answers while the command is parsed. A follower defers the read and all that follow it, asks
-//! once whether its replicas are up to date, and then answers them in order. Any other command needs a
-//! trip to a leader anyway, so it turns the deferred reads into ordinary calls.
+//! A replica with a lease answers while the command is parsed. Otherwise the read and those that follow it
+//! wait for one confirmation that their replicas are up to date.
+//!
+//! The replicas of two regions lag by different times, so a later read could miss a write that preceded one
+//! which an earlier read saw. Reads that find the state of the confirmation's [`Moment`] all take effect then.
+//! A read that finds a newer state takes effect later, and only reads of the same replica may follow it.
 
-use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_process::memory::UNRESERVED_BYTES_MAX;
 use tinykv_types::reply::Reply;
 
 use super::Connection;
-use super::pipeline::SequenceNumber;
-use super::read_order::ReadOrder;
-use crate::execute::local::{self, Freshness, WouldWait};
+use crate::execute::local::{self, Freshness, LocalRead, Moment, RegionVersion, WouldWait};
 use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
 use crate::plan::Call;
 
-/// The number of confirmations that cost about as much as an ordinary call across regions.
-const CONFIRMATIONS_MAX: usize = 8;
+/// Number of consecutive confirmations that writes may interrupt. The remaining reads then become a call.
+const INTERRUPTIONS_MAX: usize = 2;
 
-/// The reads that wait for a confirmation. The pipeline's limits bound them.
+/// The progress of the reads at the front of a pipeline.
 #[derive(Default)]
 pub(super) struct DeferredReads<'a> {
-    reads: VecDeque<DeferredRead>,
-    confirmation: Option<Confirmation<'a>>,
-    /// The number of consecutive confirmations that have answered only some of their reads.
+    step: Step<'a>,
+    /// The number of consecutive confirmations that writes have interrupted.
     interruptions: usize,
 }
 
-struct DeferredRead {
-    number: SequenceNumber,
-    home: Bytes,
-    call: Call,
-    /// The connection's setting when the read was parsed.
-    freshness: Freshness,
+/// The next step of the oldest unfinished command.
+#[derive(Default)]
+enum Step<'a> {
+    /// It is tried locally, if it is a short read.
+    #[default]
+    Read,
+    /// A confirmation starts, once all input that has arrived is parsed.
+    Confirm,
+    /// It waits for this confirmation.
+    Wait(Confirmation<'a>),
+    /// It becomes an ordinary call.
+    Call,
 }
 
 /// A confirmation in progress.
 struct Confirmation<'a> {
     confirmed: BoxFuture<'a, Freshness>,
-    /// The number of reads that had arrived when it began.
+    /// The number of reads that it covers.
     count: usize,
-    /// `None` if the reads include no job, and may take effect in any order.
-    order: Option<ReadOrder>,
+    /// `None` if all reads are in one region, and so take effect in order anyway.
+    moment: Option<Moment>,
+}
+
+impl DeferredReads<'_> {
+    /// Returns whether the oldest unfinished command waits for a confirmation.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.step, Step::Confirm | Step::Wait(_))
+    }
+
+    /// Keeps the oldest unfinished command from being answered locally.
+    pub(super) fn require_call(&mut self) {
+        self.step = Step::Call;
+    }
+
+    /// Records that a call has answered the oldest commands.
+    pub(super) fn reset(&mut self) {
+        *self = DeferredReads::default();
+    }
+
+    fn on_obstacle(&mut self, reason: WouldWait) {
+        self.step = match reason {
+            WouldWait::Unconfirmed | WouldWait::Changed => Step::Confirm,
+            WouldWait::NeedsCall => Step::Call,
+        };
+    }
 }
 
 impl<'a> Connection<'a> {
-    /// Answers an authorized call at once, defers it, or queues it. `size` is the memory of its words.
+    /// Answers an authorized call at once, or queues it. `size` is the memory of its words.
     pub(super) fn submit(&mut self, call: Call, size: usize) {
-        if self.may_read_locally(&call)
-            && let Some(home) = local::home_key(&call)
-        {
-            // A stale reply could stay in the client's cache after its invalidation.
-            let freshness = match self.session.staleness_max {
-                bound if bound.is_zero() || self.session.tracking.is_some() => Freshness::Latest,
-                bound => Freshness::Within(bound),
-            };
-            let outcome = if self.deferred.reads.is_empty() {
-                self.read_at_once(&home, &call, freshness)
-            } else {
-                Err(WouldWait::Unconfirmed)
-            };
-            match outcome {
+        // A stale reply could stay in the client's cache after its invalidation.
+        let freshness = match self.session.staleness_max {
+            bound if bound.is_zero() || self.session.tracking.is_some() => Freshness::Latest,
+            bound => Freshness::Within(bound),
+        };
+        if self.pipeline.unfinished().is_empty() && self.has_room_for_read() {
+            match self.read_at_once(&call, freshness) {
                 Ok(reply) => {
-                    self.count_read(&call, &reply);
+                    self.reads_at_once += read_count(&call);
+                    self.executor.metrics.on_read(&call, &reply);
                     return self.pipeline.push_answer(reply, None);
                 }
-                Err(WouldWait::Unconfirmed) => {
-                    let number = self.pipeline.push_deferred(size);
-                    return self.deferred.reads.push_back(DeferredRead {
-                        number,
-                        home,
-                        call,
-                        freshness,
-                    });
-                }
-                Err(WouldWait::NeedsCall) => {}
+                Err(reason) => self.deferred.on_obstacle(reason),
             }
         }
-        self.queue_deferred_reads();
-        self.pipeline.push_call(call, size);
+        self.pipeline.push_call(call, freshness, size);
     }
 
-    /// Starts or continues a confirmation. Returns `Ready` if deferred reads were answered or queued.
+    /// Answers the leading reads that need not wait. Returns whether there were any.
+    pub(super) fn answer_leading_reads(&mut self) -> bool {
+        let before = self.pipeline.unfinished().len();
+        while matches!(self.deferred.step, Step::Read)
+            && !self.pipeline.is_running()
+            && let Some(next) = self.pipeline.unfinished().front()
+            && self.has_room_for_read()
+        {
+            match self.read_at_once(&next.call, next.freshness) {
+                Ok(reply) => self.answer_read(reply),
+                Err(reason) => self.deferred.on_obstacle(reason),
+            }
+        }
+        self.pipeline.unfinished().len() < before
+    }
+
+    /// Starts or continues a confirmation. Returns `Ready` if the connection can advance.
     pub(super) fn poll_deferred_reads(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.deferred.reads.is_empty() {
+        if matches!(self.deferred.step, Step::Confirm) {
+            self.deferred.step = Step::Wait(self.start_confirmation());
+        }
+        let Step::Wait(confirmation) = &mut self.deferred.step else {
             return Poll::Pending;
-        }
-        if self.deferred.confirmation.is_none() {
-            self.deferred.confirmation = self.start_confirmation();
-        }
-        let mut confirms_again = false;
-        if let Some(confirmation) = &mut self.deferred.confirmation {
-            let confirmed = ready!(confirmation.confirmed.poll_unpin(context));
-            let (count, order) = (confirmation.count, confirmation.order.take());
-            self.deferred.confirmation = None;
-            confirms_again = self.on_confirmed(confirmed, count, order);
-        }
-        if !confirms_again {
-            self.queue_deferred_reads();
+        };
+        let confirmed = ready!(confirmation.confirmed.poll_unpin(context));
+        let (count, moment) = (confirmation.count, confirmation.moment.take());
+        let outcome = self.answer_confirmed(confirmed, count, moment.as_ref());
+        self.deferred.interruptions += 1;
+        match outcome {
+            Ok(()) => self.deferred.reset(),
+            Err(WouldWait::Changed) if self.deferred.interruptions <= INTERRUPTIONS_MAX => {
+                self.deferred.step = Step::Confirm;
+            }
+            Err(_) => self.deferred.require_call(),
         }
         Poll::Ready(())
     }
 
-    /// Returns whether a read would overtake no command that it must follow.
-    fn may_read_locally(&self, call: &Call) -> bool {
-        // Only calls are timed.
-        let is_logged = self.executor.shared.clients.slow_log.threshold_us() == 0;
-        !is_logged
-            && match call.point_reads() {
-                Some(keys) => self.pipeline.is_free(keys),
-                None => !self.pipeline.has_calls(),
+    /// Asks for a confirmation of the leading reads.
+    fn start_confirmation(&self) -> Confirmation<'a> {
+        let local = self.executor.local.as_ref();
+        let waiting = self.pipeline.unfinished().iter();
+        let (mut keys, mut count) = (Vec::new(), 0);
+        for (call, home) in waiting.map_while(|it| Some((&it.call, local::home_key(&it.call)?))) {
+            match call.point_reads() {
+                Some(several @ [_, _, ..]) => keys.extend_from_slice(several),
+                _ => keys.push(home),
             }
-    }
-
-    /// Returns `None` if ordinary calls are needed or faster.
-    fn start_confirmation(&self) -> Option<Confirmation<'a>> {
-        let (local, reads) = (&self.executor.local, &self.deferred.reads);
-        let has_job = reads.iter().any(|it| matches!(it.call, Call::Job(_)));
-        let (mut order, mut keys) = (ReadOrder::default(), Vec::new());
-        let (mut last, mut runs) = (None, 0);
-        for read in reads {
-            let position = local.position(&read.home)?;
-            if last.replace(position.region) != Some(position.region) {
-                runs += 1;
-                keys.extend(order.add(position).then(|| read.home.clone()));
-            }
+            count += 1;
         }
-        // While the regions keep changing, each run needs its own confirmation.
-        (self.deferred.interruptions.min(runs) <= CONFIRMATIONS_MAX).then(|| Confirmation {
-            order: has_job.then_some(order),
+        // The moment comes first, because the confirmation must cover all writes before it.
+        let moment = if keys.len() == 1 || local.count_in_region(&keys) == keys.len() {
+            keys.truncate(1);
+            None
+        } else {
+            keys.sort_unstable();
+            keys = Vec::from_iter(local::parts(local, &keys).map(|part| part[0].clone()));
+            Some(Moment::new(local, &keys))
+        };
+        Confirmation {
             confirmed: local.confirm(keys),
-            count: reads.len(),
-        })
+            count,
+            moment,
+        }
     }
 
-    /// Answers the leading reads. Returns whether the others should wait for another confirmation.
-    fn on_confirmed(
+    /// Answers the reads of a confirmation, as far as they take effect in order and there is room.
+    fn answer_confirmed(
         &mut self,
         confirmed: Freshness,
         count: usize,
-        mut order: Option<ReadOrder>,
-    ) -> bool {
-        let answered = (0..count)
-            .take_while(|_| self.answer_next(confirmed, order.as_mut()).is_ok())
-            .count();
-        self.deferred.interruptions = if answered < count {
-            self.deferred.interruptions + 1
-        } else {
-            0
-        };
-        while let Some(next) = self.deferred.reads.front() {
-            if let Err(reason) = self.answer_next(next.freshness, None) {
-                return reason == WouldWait::Unconfirmed && answered > 0;
-            }
-        }
-        false
-    }
-
-    fn answer_next(
-        &mut self,
-        freshness: Freshness,
-        order: Option<&mut ReadOrder>,
+        moment: Option<&Moment>,
     ) -> Result<(), WouldWait> {
-        let DeferredRead { home, call, .. } = &self.deferred.reads[0];
-        let reply = self.read_at_once(home, call, freshness)?;
-        if let Some(order) = order
-            && !self
-                .executor
-                .local
-                .position(home)
-                .is_some_and(|it| order.accept(it))
-        {
-            return Err(WouldWait::Unconfirmed);
+        let local = self.executor.local.as_ref();
+        // The region of the last read, if that may have taken effect after the moment.
+        let mut ahead = None::<RegionVersion>;
+        for _ in 0..count {
+            if !self.has_room_for_read() {
+                break;
+            }
+            let call = &self.pipeline.unfinished()[0].call;
+            let home = local::home_key(call).ok_or(WouldWait::NeedsCall)?;
+            let read = LocalRead {
+                moment,
+                ..self.local_read(confirmed)
+            };
+            let reply = self.executor.read_at_once(&home, call, &read)?;
+            if count > 1 && !planted(Mutant::PipelineUnordered) {
+                let keys = call.point_reads().unwrap_or_default();
+                let region = local.position(&home).ok_or(WouldWait::Changed)?.region;
+                let is_one_region = keys.len() < 2 || local.count_in_region(keys) == keys.len();
+                // A read of several regions succeeds only if it has found the state of a moment.
+                let is_at_moment =
+                    || moment.is_some_and(|it| !is_one_region || it.is_current(local, &home, keys));
+                match ahead {
+                    None if is_at_moment() => {}
+                    None => ahead = Some(region),
+                    Some(ahead) if ahead == region && is_one_region => {}
+                    Some(_) => return Err(WouldWait::Changed),
+                }
+            }
+            self.answer_read(reply);
         }
-        let read = self.deferred.reads.pop_front().expect("it was just read");
-        self.count_read(&read.call, &reply);
-        self.pipeline.answer_deferred(read.number, reply);
         Ok(())
     }
 
-    fn queue_deferred_reads(&mut self) {
-        for read in std::mem::take(&mut self.deferred).reads {
-            self.pipeline.queue_deferred(read.number, read.call);
-        }
-    }
-
-    /// Returns the reply to a read, if there is room for another one.
-    fn read_at_once(
-        &self,
-        home: &Bytes,
-        call: &Call,
-        freshness: Freshness,
-    ) -> Result<Reply, WouldWait> {
+    /// Returns whether the connection may hold another reply.
+    fn has_room_for_read(&self) -> bool {
         let bytes_max = if self.memory.has_room() {
             CONNECTION_BYTES_MAX
         } else {
             CONNECTION_BYTES_MIN
         };
-        if self.pending_bytes() >= bytes_max {
-            return Err(WouldWait::NeedsCall);
-        }
-        self.executor
-            .read_at_once(home, call, &self.caller, self.session.protocol, freshness)
+        self.pending_bytes() < bytes_max
     }
 
-    fn count_read(&mut self, call: &Call, reply: &Reply) {
-        self.reads_at_once += 1;
-        self.executor.metrics.on_read(call, reply);
+    fn read_at_once(&self, call: &Call, freshness: Freshness) -> Result<Reply, WouldWait> {
+        // Only calls are timed.
+        let is_logged = self.executor.shared.clients.slow_log.threshold_us() == 0;
+        let home = local::home_key(call).filter(|_| !is_logged);
+        let home = home.ok_or(WouldWait::NeedsCall)?;
+        self.executor
+            .read_at_once(&home, call, &self.local_read(freshness))
     }
+
+    fn local_read(&self, freshness: Freshness) -> LocalRead<'_> {
+        LocalRead {
+            caller: &self.caller,
+            protocol: self.session.protocol,
+            freshness,
+            moment: None,
+            bytes_max: if self.memory.has_room() {
+                CONNECTION_BYTES_MAX
+            } else {
+                UNRESERVED_BYTES_MAX
+            },
+        }
+    }
+
+    /// Records the reply to the oldest unfinished command, which was read locally.
+    fn answer_read(&mut self, reply: Reply) {
+        let call = &self.pipeline.unfinished()[0].call;
+        self.reads_at_once += read_count(call);
+        self.executor.metrics.on_read(call, &reply);
+        self.pipeline.answer_first(reply);
+    }
+}
+
+/// Returns the number of reads as which a call counts toward the task's budget.
+fn read_count(call: &Call) -> usize {
+    /// Number of keys of one command that take about as long as a command.
+    const KEYS_PER_READ: usize = 16;
+    1 + call.point_reads().map_or(0, |it| it.len() / KEYS_PER_READ)
 }

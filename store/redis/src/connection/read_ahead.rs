@@ -72,8 +72,7 @@ impl Connection<'_> {
             return (Some(InputMode::Commands), None);
         }
         // Only reading shows that a client has left. One read suffices for that while a call runs.
-        let is_probe =
-            self.reading && self.pipeline.running_count() > 0 && self.ahead.chunks.is_empty();
+        let is_probe = self.reading && self.pipeline.is_running() && self.ahead.chunks.is_empty();
         if !(self.has_output() || self.client.is_blocked() || is_probe)
             || self.ahead.is_ended
             || self.login.is_some()

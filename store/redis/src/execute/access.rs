@@ -18,7 +18,7 @@ use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::{Removal, ScriptCall};
 use crate::discovery::is_event_channel;
 use crate::notifications::ConfigCall;
-use crate::plan::{Access, Call, ChannelQuery, Command, Item, Job};
+use crate::plan::{Call, ChannelQuery, Command, Item, Job};
 use crate::pubsub::Kind;
 
 /// The user assumed for a password that is sent without a user name.
@@ -85,11 +85,8 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             }
         },
         _ if let Some(keys) = call.point_reads() => caller.check_keys(Read, Raw, keys),
-        call => match call.access() {
-            Access::Read(keys) => caller.check_keys(Read, Raw, keys),
-            Access::Write(keys) => caller.check_keys(Write, Raw, keys),
-            Access::Everything => all_like(Write, Keyspace::All, None),
-        },
+        Call::Set { key, .. } => caller.check_keys(Write, Raw, [key]),
+        _ => all_like(Write, Keyspace::All, None),
     }
 }
 
@@ -115,7 +112,7 @@ fn check_job(job: &Job, caller: &Session) -> Result<(), Denial> {
                 .watched
                 .iter()
                 .flat_map(|it| it.checks().unwrap_or_default());
-            caller.check_keys(Read, Raw, watched.map(|check| check.key))?;
+            caller.check_keys(Read, Raw, watched.map(|it| it.check.key))?;
             transaction.items.iter().try_for_each(|item| match item {
                 Item::Command(command) => check_command(command, caller),
                 Item::Action(_) => item.call().map_or(Ok(()), |call| check(call, caller)),

@@ -52,7 +52,6 @@ fn describe(call: &Call) -> Option<String> {
         | Call::Kind(_)
         | Call::Exists(_)
         | Call::Set { .. }
-        | Call::SetMany(_)
         | Call::TimeLeft { .. }
         | Call::Scan(_)
         | Call::Count(_)

@@ -7,37 +7,39 @@ use tinykv_types::unit::Unit;
 
 use super::{Executor, direct, info, jobs, scan};
 use crate::cluster::refusal::{self, Outcome, error_reply};
-use crate::cluster::units::Attachments;
+use crate::cluster::units::{Attachments, SendError};
 use crate::plan::{self, Call, ChannelQuery};
 use crate::pubsub::{Hub, Refusal};
 
 impl Executor {
     /// Executes a call, waiting first if too many calls are in flight.
-    pub(crate) async fn perform(&self, call: Call, protocol: Protocol) -> Reply {
+    ///
+    /// # Errors
+    /// The regions of a point read or a put have failed it. Any other failure is a reply.
+    pub(crate) async fn perform(&self, call: Call, protocol: Protocol) -> Result<Reply, SendError> {
         let _permit = self.calls.acquire().await;
+        if let Call::Set { key, value } = call {
+            self.client.put(key, value).await?;
+            return Ok(Reply::OK);
+        }
         if call.point_reads().is_none() {
-            return dispatch(self, call).await;
+            // This large future is boxed, to keep that of puts and reads small.
+            return Ok(dispatch(self, call).boxed().await);
         }
-        // A unit answers these without reading all pages or transferring the value.
-        if matches!(
-            call,
-            Call::Kind(_) | Call::Length(_) | Call::GetRange { .. } | Call::Encoding(_)
-        ) {
-            return self.read_as_unit(&call, protocol).boxed().await;
-        }
-        match direct::read(&self.client, &call, self.reply_bytes_max).await {
-            Ok(reply) => reply,
-            // The key may hold a collection.
-            Err(Error::DefinitelyNot {
+        match direct::read(&self.client, &call).await {
+            Ok(Some(reply)) => Ok(reply),
+            // After a refusal, the key may hold a collection.
+            Ok(None)
+            | Err(Error::DefinitelyNot {
                 reason: Reason::Refused { .. },
                 ..
             }) => self.read_as_unit(&call, protocol).boxed().await,
-            Err(error) => refusal::from_error(&error),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Executes an authorized point read whose keys may hold collections.
-    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Reply {
+    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Result<Reply, SendError> {
         let command = plan::command_of(call).expect("a point read names keys of a database");
         let unit = Unit {
             commands: vec![command.words],
@@ -45,30 +47,19 @@ impl Executor {
             protocol,
             ..Unit::default()
         };
-        let sent = self.sender.run_one(unit, &Attachments::default()).await;
-        jobs::only_reply(sent).map_or_else(|error| error, Reply::Encoded)
+        let result = self.sender.run_one(unit, &Attachments::default()).await?;
+        Ok(jobs::only_reply(Ok(result)).map_or_else(|error| error, Reply::Encoded))
     }
 }
 
-/// Executes a call other than a point read, without taking a permit.
+/// Executes a call other than a point read or a put, without taking a permit.
 pub(crate) async fn dispatch(executor: &Executor, call: Call) -> Reply {
-    let client = &executor.client;
-    let outcome = match call {
-        Call::Set { key, value } => match client.put(key, value).await {
-            Ok(()) => Ok(Reply::OK),
-            Err(error) => Err(refusal::from_error(&error)),
-        },
-        Call::SetMany(pairs) => match client.batch_put(pairs).await {
-            Ok(()) => Ok(Reply::OK),
-            Err(error) => Err(refusal::from_batch_error(&error)),
-        },
-        other => dispatch_rare(executor, other).boxed().await,
-    };
-    outcome.unwrap_or_else(|error| error)
+    try_dispatch(executor, call)
+        .await
+        .unwrap_or_else(|error| error)
 }
 
-/// Executes the other calls. Their large future is boxed, to keep that of puts small.
-async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
+async fn try_dispatch(executor: &Executor, call: Call) -> Outcome {
     let client = &executor.client;
     match call {
         Call::Scan(page) => scan::read_page(executor, page).await,

@@ -1,13 +1,13 @@
 //! Executes the jobs of a connection, as units at the leaders of their keys.
 //!
 //! Neighbours in a pipeline share a call. `prepared` turns commands into a unit and its result into replies,
-//! and `exec` adds a transaction's other commands. `by_region` and `blocking` execute the commands that
-//! can need several units.
+//! and `exec` adds a transaction's other commands. `watch` and `blocking` execute the commands that can need
+//! several units.
 
 mod blocking;
-mod by_region;
 mod exec;
 mod prepared;
+mod watch;
 
 use std::sync::Arc;
 
@@ -15,16 +15,19 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, ready};
 use tinykv_keys::Database;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::process::Stop;
 use tinykv_process::security::Session;
 use tinykv_types::functions::Libraries;
+use tinykv_types::number;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::{Unit, UnitResult};
 
+use crate::cluster::refusal::Outcome;
 use crate::cluster::scripts::Pins;
-use crate::cluster::units::{Attachments, SendResult};
+use crate::cluster::units::{Attachments, SendError, SendResult};
 use crate::execute::{Executor, access};
-use crate::plan::{Item, Job};
+use crate::plan::{Command, Item, Job};
 use prepared::PreparedUnit;
 
 pub(crate) use prepared::only_reply;
@@ -46,12 +49,14 @@ pub(crate) struct Runner<'a> {
     pub(crate) attachments: Attachments,
     /// The libraries, once a job has called a function. The jobs of a batch share one read.
     pub(crate) libraries: Option<Result<Arc<Libraries>, Reply>>,
+    /// The error of the call if it has failed, and the raw keys of the jobs that it has failed.
+    pub(crate) failure: Option<(SendError, Vec<Bytes>)>,
 }
 
 impl Runner<'_> {
     /// Executes the leading jobs of a [batch](Job::batch) and returns their replies. The others have not
     /// run. There is no reply only if the connection is closing while a command is blocked.
-    pub(crate) async fn run(mut self, jobs: &[Arc<Job>]) -> Vec<Reply> {
+    pub(crate) async fn run(&mut self, jobs: &[Arc<Job>]) -> Vec<Reply> {
         let (executor, first) = (self.executor, &*jobs[0]);
         if let Job::Blocking(command) = first {
             return Vec::from_iter(self.block(command).boxed().await.unwrap_or_else(Some));
@@ -64,14 +69,16 @@ impl Runner<'_> {
         let outcome = match first {
             Job::Watch { keys, watched } => self.watch(keys, watched).boxed().await,
             Job::Transaction(it) if !first.is_batchable() => self.exec_unbatched(it).boxed().await,
-            job => match (self.split_removal(job).await, job) {
-                (Some(units), _) => self.remove(units).boxed().await,
-                (None, Job::Command(it)) if jobs.len() == 1 && !it.may_publish() => {
-                    let unit = self.unit(vec![it.words.clone()], it.database);
-                    only_reply(self.send(unit).await).map(Reply::Encoded)
+            Job::Command(it) if is_planted_split(it) => self.run_key_by_key(it).boxed().await,
+            Job::Command(it) if jobs.len() == 1 && !it.may_publish() => {
+                let unit = self.unit(vec![it.words.clone()], it.database);
+                let sent = self.send(unit).await;
+                if let Err(error) = &sent {
+                    self.failure = Some((error.clone(), first.needed_keys()));
                 }
-                (None, _) => return self.run_batch(jobs).boxed().await,
-            },
+                only_reply(sent).map(Reply::Encoded)
+            }
+            _ => return self.run_batch(jobs).boxed().await,
         };
         vec![outcome.unwrap_or_else(|error| error)]
     }
@@ -80,9 +87,6 @@ impl Runner<'_> {
     async fn run_batch(&mut self, jobs: &[Arc<Job>]) -> Vec<Reply> {
         let (mut drafts, mut units) = (Vec::with_capacity(jobs.len()), Vec::new());
         for job in jobs {
-            if !drafts.is_empty() && self.split_removal(job).await.is_some() {
-                break;
-            }
             let mut draft = match &**job {
                 Job::Command(command) => Ok(self.prepare(vec![command], None).await),
                 Job::Transaction(transaction) => match exec::checks(transaction) {
@@ -106,6 +110,13 @@ impl Runner<'_> {
                 .run_leading(units, &self.attachments)
                 .await
         };
+        if let Some(Err(error)) = results.first() {
+            let sent = drafts.iter().filter(|(.., has_unit)| *has_unit);
+            let keys = sent
+                .take(results.len())
+                .flat_map(|(job, ..)| job.needed_keys());
+            self.failure = Some((error.clone(), keys.collect()));
+        }
         let (mut results, mut replies) = (results.into_iter(), Vec::new());
         for (job, draft, has_unit) in drafts {
             let sent = if has_unit {
@@ -146,6 +157,18 @@ impl Runner<'_> {
         })
     }
 
+    /// The mistake of two mutants: runs an `MSET` or `DEL` as one unit for each key.
+    async fn run_key_by_key(&self, command: &Command) -> Outcome {
+        let (width, mut removed) = (1 + usize::from(command.is_any_of(&["mset"])), None);
+        for part in command.words[1..].chunks(width) {
+            let words = [&command.words[..1], part].concat();
+            let sent = self.send(self.unit(vec![words], command.database)).await;
+            let count = number::parse(only_reply(sent)?[1..].trim_ascii_end());
+            removed = count.map(|count| count + removed.unwrap_or(0));
+        }
+        Ok(removed.map_or(Reply::OK, Reply::Integer))
+    }
+
     fn unit(&self, commands: Vec<Vec<Bytes>>, database: Database) -> Unit {
         Unit {
             commands,
@@ -159,4 +182,9 @@ impl Runner<'_> {
     async fn send(&self, unit: Unit) -> SendResult {
         self.executor.sender.run_one(unit, &self.attachments).await
     }
+}
+
+fn is_planted_split(command: &Command) -> bool {
+    (planted(Mutant::SetManyByRegion) && command.is_any_of(&["mset"]))
+        || (planted(Mutant::RemovalByRegion) && command.is_any_of(&["del", "unlink"]))
 }

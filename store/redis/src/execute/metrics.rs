@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use tinykv_types::number;
 use tinykv_types::reply::Reply;
 
 use crate::plan::{Call, CommandStats, ServerInfo};
@@ -142,6 +143,11 @@ impl Metrics {
                 values.iter().filter(|it| **it != Reply::Null).count() as u64,
             ),
             (Call::Exists(keys), Reply::Integer(found)) => (keys.len(), found.unsigned_abs()),
+            (_, Reply::Encoded(bytes)) if bytes.starts_with(b"-") => return,
+            (Call::Get(_), Reply::Encoded(bytes)) => (1, encoded_hits(bytes)),
+            (Call::GetMany(keys) | Call::Exists(keys), Reply::Encoded(bytes)) => {
+                (keys.len(), encoded_hits(bytes))
+            }
             _ => return,
         };
         self.hits.inc_by(hits);
@@ -173,5 +179,40 @@ impl Metrics {
         facts.connections_refused = self.refused.get();
         facts.commands_total = self.commands_total.load(Ordering::Relaxed);
         facts.errors_total = self.errors_total.load(Ordering::Relaxed);
+    }
+}
+
+/// Returns the number of keys that the encoded reply to a `GET`, `MGET` or `EXISTS` has found.
+fn encoded_hits(mut encoded: &[u8]) -> u64 {
+    let mut hits = 0;
+    while let Some(end) = encoded.iter().position(|byte| *byte == b'\n') {
+        let (line, rest) = encoded.split_at(end + 1);
+        let number = line.trim_ascii_end().get(1..).and_then(number::parse);
+        encoded = match (line[0], number.and_then(|it| usize::try_from(it).ok())) {
+            (b':', Some(count)) => return count as u64,
+            (b'$', Some(len)) => {
+                hits += 1;
+                rest.get(len + 2..).unwrap_or_default()
+            }
+            _ => rest,
+        };
+    }
+    hits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hits_of_a_leaders_reply_are_counted() {
+        for (encoded, hits) in [
+            ("$-1\r\n", 0),
+            ("$0\r\n\r\n", 1),
+            (":3\r\n", 3),
+            ("*4\r\n$4\r\n:7\r\n\r\n_\r\n$-1\r\n$1\r\nx\r\n", 2),
+        ] {
+            assert_eq!(encoded_hits(encoded.as_bytes()), hits, "{encoded:?}");
+        }
     }
 }

@@ -26,8 +26,6 @@ pub(crate) enum Call {
     Exists(Vec<Bytes>),
     /// Stores a value.
     Set { key: Bytes, value: Bytes },
-    /// Stores several values.
-    SetMany(Vec<(Bytes, Bytes)>),
     /// Reads a key's remaining time to live.
     TimeLeft {
         key: Bytes,
@@ -95,24 +93,6 @@ pub(crate) enum TimeUnit {
     Milliseconds,
 }
 
-/// The keys that a call accesses, used to order the calls of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// Reads these keys.
-    Read(Vec<Bytes>),
-    /// Writes these keys.
-    Write(Vec<Bytes>),
-    /// May access any key.
-    Everything,
-}
-
-impl Access {
-    /// Returns whether the reply may be as large as the stored data.
-    pub(crate) fn may_reply_with_data(&self) -> bool {
-        !matches!(self, Access::Write(_))
-    }
-}
-
 impl Call {
     /// Returns the keys of a call that only looks up values or expiries, and `None` for any other.
     pub(crate) fn point_reads(&self) -> Option<&[Bytes]> {
@@ -128,48 +108,13 @@ impl Call {
         }
     }
 
-    /// Returns whether the call only reads, and makes a number of requests that grows with its keys or
-    /// with the stored ones.
+    /// Returns whether a call that is no job only reads, and takes a time that grows with its keys or with the
+    /// stored ones.
     pub(crate) fn is_long_read(&self) -> bool {
         match self {
             Call::GetMany(keys) | Call::Exists(keys) => keys.len() > 1,
             Call::Keys(..) | Call::Count(_) | Call::Script(ScriptCall::Exists(_)) => true,
             _ => false,
-        }
-    }
-
-    pub(super) fn has_several_keys(&self) -> bool {
-        matches!(self.access(), Access::Read(keys) | Access::Write(keys) if keys.len() > 1)
-    }
-
-    /// Returns the keys that the call accesses.
-    pub(crate) fn access(&self) -> Access {
-        match self {
-            Call::Get(key)
-            | Call::Length(key)
-            | Call::Kind(key)
-            | Call::GetRange { key, .. }
-            | Call::Encoding(key)
-            | Call::TimeLeft { key, .. } => Access::Read(vec![key.clone()]),
-            Call::GetMany(keys) | Call::Exists(keys) => Access::Read(keys.clone()),
-            Call::Set { key, .. } => Access::Write(vec![key.clone()]),
-            Call::SetMany(pairs) => {
-                Access::Write(pairs.iter().map(|(key, _)| key.clone()).collect())
-            }
-            Call::Scan(_)
-            | Call::Count(_)
-            | Call::Discover(_)
-            | Call::InfoKeyspace(_)
-            | Call::Keys(..)
-            | Call::Function(_)
-            | Call::Script(_)
-            | Call::Config(_)
-            | Call::Channels(_)
-            | Call::Clients(_)
-            | Call::Track
-            | Call::Job(_)
-            | Call::RandomKey(_)
-            | Call::Flush(_) => Access::Everything,
         }
     }
 }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_keys::Database;
 use tinykv_types::commands;
 
-use super::{Access, Call, Command, Item, Job, command_of};
+use super::{Call, Command, Item, Job, command_of};
 use crate::cluster::keyspace::Keyspace;
 
 impl Call {
@@ -26,27 +25,27 @@ impl Call {
             .collect()
     }
 
+    /// Returns the raw keys without which the call cannot succeed. A `WATCH` has none, because its failure must
+    /// reach its transaction.
+    pub(crate) fn needed_keys(&self) -> Vec<Bytes> {
+        match self {
+            Call::Job(job) => job.needed_keys(),
+            Call::Set { key, .. } => vec![key.clone()],
+            _ => self.point_reads().unwrap_or_default().to_vec(),
+        }
+    }
+
     /// Returns the raw keys of a plain write.
     pub(crate) fn written_keys(&self) -> Vec<Bytes> {
-        match self.access() {
-            Access::Write(keys) => keys,
-            Access::Read(_) | Access::Everything => Vec::new(),
+        match self {
+            Call::Set { key, .. } => vec![key.clone()],
+            _ => Vec::new(),
         }
     }
 
     /// Returns a command with the effect of a call on keys, for the slow log. Jobs have [`Job::words`].
     pub(crate) fn words(&self) -> Option<Vec<Bytes>> {
         let (name, arguments) = match self {
-            Call::SetMany(pairs) => {
-                let name = |key: &Bytes| key.slice_ref(Database::of(key).map_or(key, |it| it.1));
-                (
-                    "MSET",
-                    pairs
-                        .iter()
-                        .flat_map(|(key, value)| [name(key), value.clone()])
-                        .collect(),
-                )
-            }
             Call::Scan(page) => {
                 let mut words = vec![
                     page.cursor.to_string().into(),
@@ -65,11 +64,7 @@ impl Call {
             Call::RandomKey(_) => ("RANDOMKEY", vec![]),
             Call::Flush(Keyspace::All) => ("FLUSHALL", vec![]),
             Call::Flush(_) => ("FLUSHDB", vec![]),
-            _ => {
-                let mut words = command_of(self)?.words;
-                words[0] = words[0].to_ascii_uppercase().into();
-                return Some(words);
-            }
+            _ => return Some(command_of(self)?.words),
         };
         Some([vec![name.into()], arguments].concat())
     }
@@ -86,6 +81,20 @@ impl Job {
         single
             .into_iter()
             .chain(items.iter().filter_map(Item::command))
+    }
+
+    /// Returns the raw keys that the job's commands declare, and the watched ones of a transaction.
+    pub(crate) fn needed_keys(&self) -> Vec<Bytes> {
+        let declared = self
+            .commands()
+            .flat_map(|it| commands::declared_keys(&it.words, it.database));
+        let mut keys = Vec::from_iter(declared.map(|(key, _)| key));
+        if let Job::Transaction(transaction) = self
+            && let Some(watched) = &transaction.watched
+        {
+            keys.extend(watched.0.lock().keys.keys().cloned());
+        }
+        keys
     }
 
     /// Returns the raw keys that jobs may write, except in scripts.

@@ -1,7 +1,7 @@
 //! The commands that are plain reads or puts of raw keys, and so need no unit.
 //!
-//! The direct calls of a pipeline run side by side, whereas jobs run in order. `STRLEN`, `TYPE` and the like
-//! are therefore direct too: as jobs, a pipeline of them across other stores' regions is ten times slower.
+//! A read among them is usually answered from this store's replicas. Otherwise a direct call is a raw request if
+//! it runs alone, and [becomes a unit](command_of) if it shares a call with its neighbours.
 
 use bytes::Bytes;
 use tinykv_keys::Database;
@@ -10,9 +10,9 @@ use tinykv_types::number;
 use super::{Call, Command, TimeUnit, is_among};
 
 /// The commands with a direct form. Frequent ones come first, because lookup is linear.
-const NAMES: [&str; 14] = [
-    "get", "set", "mget", "mset", "exists", "ttl", "pttl", "type", "strlen", "getrange", "substr",
-    "touch", "getex", "object",
+const NAMES: [&str; 13] = [
+    "get", "set", "mget", "exists", "ttl", "pttl", "type", "strlen", "getrange", "substr", "touch",
+    "getex", "object",
 ];
 
 /// Returns a command's name and its direct call, if it has one. An invalid command has none, so its unit
@@ -31,12 +31,6 @@ pub(super) fn plan(words: &[Bytes], database: Database) -> Option<(&'static str,
             value: value.clone(),
         },
         ("mget", [_, ..]) => Call::GetMany(arguments.iter().map(raw).collect::<Option<_>>()?),
-        ("mset", [_, ..]) if let (pairs, []) = arguments.as_chunks::<2>() => {
-            let pairs = pairs
-                .iter()
-                .map(|[key, value]| Some((raw(key)?, value.clone())));
-            Call::SetMany(pairs.collect::<Option<_>>()?)
-        }
         ("exists" | "touch", [_, ..]) => {
             Call::Exists(arguments.iter().map(raw).collect::<Option<_>>()?)
         }
@@ -55,23 +49,23 @@ pub(super) fn plan(words: &[Bytes], database: Database) -> Option<(&'static str,
     Some((name, call))
 }
 
-/// The inverse of [`plan`], except for `MSET`.
+/// The inverse of [`plan`].
 pub(crate) fn command_of(call: &Call) -> Option<Command> {
     let text = |number: &i64| Bytes::from(number.to_string());
     let (before, after): (&[&'static str], _) = match call {
-        Call::Get(_) => (&["get"], vec![]),
-        Call::GetMany(_) => (&["mget"], vec![]),
-        Call::Exists(_) => (&["exists"], vec![]),
+        Call::Get(_) => (&["GET"], vec![]),
+        Call::GetMany(_) => (&["MGET"], vec![]),
+        Call::Exists(_) => (&["EXISTS"], vec![]),
         Call::TimeLeft {
             unit: TimeUnit::Seconds,
             ..
-        } => (&["ttl"], vec![]),
-        Call::TimeLeft { .. } => (&["pttl"], vec![]),
-        Call::Kind(_) => (&["type"], vec![]),
-        Call::Length(_) => (&["strlen"], vec![]),
-        Call::GetRange { start, end, .. } => (&["getrange"], vec![text(start), text(end)]),
-        Call::Encoding(_) => (&["object", "encoding"], vec![]),
-        Call::Set { value, .. } => (&["set"], vec![value.clone()]),
+        } => (&["TTL"], vec![]),
+        Call::TimeLeft { .. } => (&["PTTL"], vec![]),
+        Call::Kind(_) => (&["TYPE"], vec![]),
+        Call::Length(_) => (&["STRLEN"], vec![]),
+        Call::GetRange { start, end, .. } => (&["GETRANGE"], vec![text(start), text(end)]),
+        Call::Encoding(_) => (&["OBJECT", "ENCODING"], vec![]),
+        Call::Set { value, .. } => (&["SET"], vec![value.clone()]),
         _ => return None,
     };
     let keys = match call {

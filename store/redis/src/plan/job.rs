@@ -1,4 +1,4 @@
-//! Jobs: commands that start after all earlier commands of their connection, and before all later ones.
+//! Jobs: the commands that run as units, and the batches in which they share a call.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,10 +9,10 @@ use tinykv_types::script::ScriptId;
 use tinykv_types::unit::Message;
 
 use super::{Action, Call, WatchedKeys, direct};
-use crate::cluster::units::{CALL_BYTES_MAX, CALL_UNITS_MAX};
+use crate::cluster::units::CALL_BYTES_MAX;
 use crate::protocol::parser::ARGUMENT_COST_BYTES;
 
-/// A command that keeps its place in the order of its connection.
+/// A command that is sent to leaders as units, or keeps its place among them.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Job {
     /// A command that never waits.
@@ -123,39 +123,50 @@ impl Job {
         }
     }
 
-    /// Returns `first`, and a job for each of the leading `later` calls that can share its call. A direct
-    /// call between two jobs becomes a job, because it would cost a round of its own.
-    pub(crate) fn batch<'a>(
-        first: Arc<Job>,
-        later: impl Iterator<Item = &'a Call>,
-    ) -> Vec<Arc<Job>> {
-        let room = if first.is_batchable() {
-            CALL_UNITS_MAX - 1
-        } else {
-            0
+    /// Returns a job for each of the leading calls that can run together. Returns none if the first call is no
+    /// job and runs alone, because it is then cheaper as it is.
+    ///
+    /// Direct reads before the first write or after the last job stay apart from the writes. A receipt would
+    /// otherwise hold their replies, which could not be postponed either.
+    pub(crate) fn batch<'a>(calls: impl Iterator<Item = &'a Call>) -> Vec<Arc<Job>> {
+        let mut calls = calls.peekable();
+        let Some(first) = calls.next() else {
+            return Vec::new();
         };
-        let (mut bytes, mut jobs, mut length) = (first.bytes(), vec![first], 1);
-        for call in later.take(room) {
-            let job = match call {
-                Call::Job(job) if job.is_batchable() => Arc::clone(job),
-                // Keys of several regions would need locks.
-                _ if call.point_reads().is_some_and(|keys| keys.len() > 1) => break,
-                _ if let Some(command) = direct::command_of(call) => {
-                    Arc::new(Job::Command(command))
-                }
-                _ => break,
-            };
+        let first_job = match first {
+            Call::Job(job) if !job.is_batchable() => return vec![Arc::clone(job)],
+            Call::Job(job) => Arc::clone(job),
+            _ if calls.peek().is_some()
+                && let Some(job) = Job::batchable(first) =>
+            {
+                job
+            }
+            _ => return Vec::new(),
+        };
+        let (only_reads, mut has_write) = (first.point_reads().is_some(), !first_job.only_reads());
+        let (mut bytes, mut jobs, mut length) = (first_job.bytes(), vec![first_job], 1);
+        for (call, job) in calls.map_while(|call| Some((call, Job::batchable(call)?))) {
             bytes += job.bytes();
-            if bytes > CALL_BYTES_MAX {
+            has_write = has_write || !job.only_reads();
+            if bytes > CALL_BYTES_MAX || (only_reads && has_write) {
                 break;
             }
             jobs.push(job);
-            if matches!(call, Call::Job(_)) {
+            if !has_write || call.point_reads().is_none() {
                 length = jobs.len();
             }
         }
-        jobs.truncate(length);
+        let is_alone = length == 1 && !matches!(first, Call::Job(_));
+        jobs.truncate(if is_alone { 0 } else { length });
         jobs
+    }
+
+    /// Returns the job of a call that can run together with its neighbours.
+    fn batchable(call: &Call) -> Option<Arc<Job>> {
+        match call {
+            Call::Job(job) => job.is_batchable().then(|| Arc::clone(job)),
+            _ => Some(Arc::new(Job::Command(direct::command_of(call)?))),
+        }
     }
 }
 

@@ -61,8 +61,6 @@ pub(crate) struct Shared {
     /// The clock used to convert Unix times.
     pub(crate) clock: Clock,
     pub(crate) refuses_scripts: bool,
-    /// Whether commands with several keys are single units, instead of going region by region.
-    pub(crate) is_atomic: bool,
     /// Whether the store presents itself as a node of a Redis cluster.
     pub(crate) is_cluster_mode: bool,
     /// Maximum encoded size of a transaction's commands.

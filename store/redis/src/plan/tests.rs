@@ -332,19 +332,3 @@ fn every_command_enforces_its_arity() {
         }
     }
 }
-
-#[test]
-fn a_call_reports_the_keys_it_reads_or_writes() {
-    for (line, access) in [
-        ("GET a", Access::Read(vec![key("a")])),
-        ("MGET a b", Access::Read(vec![key("a"), key("b")])),
-        ("MSET a 1 b 2", Access::Write(vec![key("a"), key("b")])),
-        ("SET b 1", Access::Write(vec![key("b")])),
-        ("DEL b", Access::Everything),
-        ("PERSIST b", Access::Everything),
-        ("DBSIZE", Access::Everything),
-        ("SCAN 0", Access::Everything),
-    ] {
-        assert_eq!(call(line).access(), access, "{line}");
-    }
-}

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_command::effects::Check;
+use tinykv_command::stamp::Stamp;
 use tinykv_types::commands::{self, Spec};
 
 use super::planners::Planner;
@@ -56,21 +57,29 @@ pub(crate) struct WatchedKeys(pub(crate) Arc<Mutex<WatchState>>);
 #[derive(Debug, Default)]
 pub(crate) struct WatchState {
     /// The first observation of each raw key.
-    pub(crate) checks: BTreeMap<Bytes, Check>,
+    pub(crate) keys: BTreeMap<Bytes, WatchedKey>,
     /// Whether a key could not be read.
     pub(crate) is_incomplete: bool,
-    /// The memory that `checks` uses once all keys are read.
+    /// The memory that `keys` uses once all keys are read.
     pub(super) bytes: usize,
+}
+
+/// A key as `WATCH` has seen it.
+#[derive(Clone, Debug)]
+pub(crate) struct WatchedKey {
+    pub(crate) check: Check,
+    /// `None` if its leader runs release 0.1.5.
+    pub(crate) stamp: Option<Stamp>,
 }
 
 impl WatchedKeys {
     /// Returns the conditions of the transaction, or the reply to `EXEC` if they are incomplete.
-    pub(crate) fn checks(&self) -> Result<Vec<Check>, Reply> {
+    pub(crate) fn checks(&self) -> Result<Vec<WatchedKey>, Reply> {
         let seen = self.0.lock();
         if seen.is_incomplete {
             return Err(exec_abort_error("a key could not be watched"));
         }
-        Ok(seen.checks.values().cloned().collect())
+        Ok(seen.keys.values().cloned().collect())
     }
 }
 
@@ -263,7 +272,7 @@ pub(super) fn watch(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         let mut seen = watched.0.lock();
         let new = keys
             .chunks(1)
-            .filter(|key| !seen.checks.contains_key(&key[0]));
+            .filter(|key| !seen.keys.contains_key(&key[0]));
         let bytes = seen.bytes + new.map(words_memory_bytes).sum::<usize>();
         if bytes > WATCHED_BYTES_MAX {
             seen.is_incomplete = true;

@@ -6,29 +6,34 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use tinykv_client::Expiry;
-use tinykv_machine::raw::read::{Values, require_string};
+use tinykv_command::stamp::Stamp;
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_lsm::Sequence;
+use tinykv_machine::raw::read::{Values, View, ViewError, require_string};
 use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb::RawGetRequest;
-use tinykv_proto::store::RawGetExpiryRequest;
+use tinykv_proto::store::{RawGetExpiryRequest, RawValidateRequest};
 use tinykv_redis::{Freshness, LocalReads, RegionVersion, ReplicaPosition, WouldWait};
 use tinykv_types::reader::ReadCommand;
 use tinykv_types::reply::Reply;
 
 use super::services::Services;
+use crate::context::background::published_state;
 use crate::raw::RawService;
-use crate::raw::keys::time_left;
+use crate::raw::keys::{check_in_region, time_left};
 use crate::serve::read::{self, Arrival, NotAtOnce};
 use crate::units::UnitService;
 
 /// Serves reads on the calling thread. Each is recorded like the request that the client would have
 /// sent for it.
-pub(super) struct OwnReplicas {
+pub struct OwnReplicas {
     raw: RawService,
     units: UnitService,
 }
 
 impl OwnReplicas {
-    pub(super) fn new(services: &Services) -> OwnReplicas {
+    /// Creates the reads of the store with these services.
+    pub fn new(services: &Services) -> OwnReplicas {
         OwnReplicas {
             raw: RawService::clone(services.as_ref()),
             units: UnitService::clone(services.as_ref()),
@@ -104,6 +109,40 @@ impl LocalReads for OwnReplicas {
             .run_at_once(home, command, self.convert(freshness))?)
     }
 
+    fn count_in_region(&self, keys: &[Bytes]) -> usize {
+        let directory = self.raw.shared.platform.directory();
+        let view = keys
+            .first()
+            .and_then(|key| Some(directory.find_nearest(key)?.view()));
+        let Some(state) = view.as_ref().and_then(|it| it.state.as_ref()) else {
+            return 0;
+        };
+        let is_inside = |key: &&Bytes| Space::Plain.contains(&state.region, key);
+        keys.iter().take_while(is_inside).count()
+    }
+
+    fn stamp(&self) -> Stamp {
+        Stamp {
+            tree: self.raw.tree(),
+            sequence: self.raw.shared.platform.lsm().snapshot().stamp().0,
+            ..Stamp::default()
+        }
+    }
+
+    fn are_unchanged(&self, keys: &[Bytes], stamp: Stamp, time: PlacementTime) -> bool {
+        let Some(first) = keys.first() else {
+            return true;
+        };
+        let checked = self.raw.read_at_once::<RawValidateRequest, _>(
+            first,
+            read::Freshness::Unconfirmed,
+            |region| check_in_region(Space::Plain, region, keys),
+            |view| is_unchanged(view, keys, stamp, time),
+            |_, _| {},
+        );
+        checked == Ok(true)
+    }
+
     fn position(&self, key: &Bytes) -> Option<ReplicaPosition> {
         let entry = self.raw.shared.platform.directory().find_nearest(key)?;
         let (progress, is_visible) = entry
@@ -121,6 +160,7 @@ impl LocalReads for OwnReplicas {
                 },
                 visible: (leads || is_visible).then_some(progress.applied.0),
                 commit: progress.commit.index.0,
+                time: published_state(&entry).time,
             })
     }
 
@@ -128,8 +168,34 @@ impl LocalReads for OwnReplicas {
         let arrival = self.raw.arrival();
         Box::pin(async move {
             // The reads find out whether it has succeeded.
-            join_all(keys.iter().map(|key| self.raw.confirm(key, arrival))).await;
+            if let [key] = &keys[..] {
+                self.raw.confirm(key, arrival).await;
+            } else {
+                join_all(keys.iter().map(|key| self.raw.confirm(key, arrival))).await;
+            }
             Freshness::Confirmed(arrival.0)
         })
     }
+}
+
+/// Returns whether no key was written since a stamp of this store, or has expired after `time`.
+fn is_unchanged(
+    view: &View<'_>,
+    keys: &[Bytes],
+    stamp: Stamp,
+    time: PlacementTime,
+) -> Result<bool, ViewError> {
+    // A compaction can drop a value that has expired meanwhile, once the region's new time is flushed.
+    if view.snapshot.has_flushed_since(Sequence(stamp.sequence)) {
+        return Ok(false);
+    }
+    for key in keys {
+        let stored = view.get_stored_metadata(Space::Plain, key)?;
+        let value = stored.as_ref().map(StoredValue::decode).transpose()?;
+        let end = value.and_then(|it| it.ends_at()).filter(|end| *end > time);
+        if view.has_changed(stamp.tree, key, stamp.until(end))? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -128,7 +128,6 @@ impl RespHost<'_> {
             allows_scripts: settings.resp_scripts == Switch::On,
             message_bytes_max: shares.message_bytes_max(),
             settings: Arc::<ClusterState>::clone(&self.context.cluster),
-            is_atomic: settings.resp_atomic == Switch::On,
         }
     }
 

@@ -53,6 +53,11 @@ impl Snapshot {
         self.has_newer_record(key, since.0, ReadPolicy::NoWait)
     }
 
+    /// Returns whether a write after the snapshot with this stamp may have been flushed before this one.
+    pub fn has_flushed_since(&self, since: Sequence) -> bool {
+        self.sequence > since.0 && self.state.oldest_unflushed_sequence() > since.0 + 1
+    }
+
     /// Returns whether a write after `since` may have left no record in this snapshot.
     fn has_dropped(&self, since: Sequence) -> bool {
         self.state.dropped.load(Ordering::Acquire) > since.0

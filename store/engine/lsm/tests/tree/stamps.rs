@@ -110,6 +110,21 @@ fn a_stamp_finds_every_write_and_doubts_only_missing_keys() {
 }
 
 #[test]
+fn only_the_flush_of_a_later_write_counts_for_a_stamp() {
+    let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), tiny()).expect("open");
+    let mut batch = WriteBatch::new();
+    batch.put("key", "value");
+    lsm.write(&batch).expect("write");
+    let stamp = lsm.snapshot().stamp();
+    lsm.flush().expect("flush");
+    assert!(!lsm.snapshot().has_flushed_since(stamp));
+    lsm.write(&batch).expect("write");
+    assert!(!lsm.snapshot().has_flushed_since(stamp));
+    lsm.flush().expect("flush");
+    assert!(lsm.snapshot().has_flushed_since(stamp));
+}
+
+#[test]
 fn a_stamp_is_never_ahead_of_its_snapshot_while_memtables_rotate() {
     let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), tiny()).expect("open");
     let is_done = AtomicBool::new(false);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_client::UnitsMessage;
 use tinykv_client::retry::Access;
 use tinykv_types::call::{Attempts, CALL_LIFETIME_MS, Call, NextStep, Response};
 use tinykv_types::script::ScriptId;
 use tinykv_types::unit::{Search, Unit, UnitResult};
-use tokio::time::{Instant, sleep};
 
 use super::{Attachments, SendError, Sender};
 use crate::cluster::keyspace::Keyspace;
@@ -64,15 +64,20 @@ impl Sender {
         attachments: &Attachments,
     ) -> Result<Vec<UnitResult>, SendError> {
         let (mut patience, time_max) = time_limits(&attempts.call);
-        let began = Instant::now();
+        let client = &self.client;
+        let began = client.now();
         let (mut until, mut amendments, mut counts) = (began + time_max, 0, 0);
         let (mut is_short, mut was_overloaded) = (true, false);
         while amendments < AMENDMENTS_MAX {
-            let start = Instant::now();
+            let start = client.now();
             // A repeated copy may wait for a long first one, and get its response.
             is_short &= !attempts.call.is_repeated;
             let response = match self
-                .send(&attempts.call, is_short, patience.min(until - start))
+                .send(
+                    &attempts.call,
+                    is_short,
+                    patience.min(until.saturating_sub(start)),
+                )
                 .await
             {
                 Ok(response) => response,
@@ -80,16 +85,18 @@ impl Sender {
                     if matches!(error, SendError::Undetermined(_)) {
                         attempts.on_undetermined();
                     }
-                    let is_late = Instant::now() + ATTEMPT_TIMEOUT / 4 >= until;
+                    let now = client.now();
+                    let is_late = now + ATTEMPT_TIMEOUT / 4 >= until;
                     // The rest of an overload would otherwise be retried until all of it has run.
-                    let is_excess = was_overloaded
-                        && !attempts.call.is_repeated
-                        && began.elapsed() >= OVERLOAD_TIME_MAX;
-                    if is_late || is_excess || matches!(error, SendError::Refused(_)) {
+                    let is_excess = was_overloaded && now >= began + OVERLOAD_TIME_MAX;
+                    // The first run of a call across regions is then sent by itself.
+                    let is_over =
+                        (is_excess || attempts.call.spans_regions) && !attempts.call.is_repeated;
+                    if is_late || is_over || matches!(error, SendError::Refused(_)) {
                         return Err(error);
                     }
-                    patience = patience.max(2 * start.elapsed());
-                    sleep(RETRY_DELAY).await;
+                    patience = patience.max(2 * now.saturating_sub(start));
+                    client.sleep(RETRY_DELAY).await;
                     continue;
                 }
             };
@@ -97,7 +104,7 @@ impl Sender {
                 Response::WrongDeadline(now) => self.observe_time(now),
                 Response::TooLongForStream => is_short = false,
                 Response::Running => until = began + CALL_TIMEOUT_MAX,
-                Response::Overloaded if began.elapsed() >= OVERLOAD_TIME_MAX => {
+                Response::Overloaded if client.now() >= began + OVERLOAD_TIME_MAX => {
                     return Err(SendError::Unavailable(
                         "the store is overloaded with commands of this kind".to_owned(),
                     ));
@@ -142,8 +149,12 @@ impl Sender {
         // The encoding is a copy, so a call whose words alone are too long is refused before that.
         let words = call.units.iter().flat_map(|unit| &unit.commands).flatten();
         let may_fit = words.map(Bytes::len).sum::<usize>() <= self.message_bytes_max;
-        let request = may_fit.then(|| call.encode());
-        let Some(request) = request.filter(|it| it.len() <= self.message_bytes_max) else {
+        let request = may_fit.then(|| UnitsMessage {
+            encoded: call.encode(),
+            stamps: call.encode_stamps(),
+        });
+        let fits = |it: &UnitsMessage| it.encoded.len() + it.stamps.len() <= self.message_bytes_max;
+        let Some(request) = request.filter(fits) else {
             return Err(SendError::Refused(format!(
                 "the command or transaction takes more than {} bytes; send it in parts",
                 self.message_bytes_max
@@ -166,7 +177,7 @@ impl Sender {
                 overtime,
             )
             .await?;
-        Response::decode(&response).map_err(|_| {
+        Response::decode_with_stamps(&response.encoded, &response.stamps).map_err(|_| {
             let why = "the leader's response cannot be decoded";
             if call.may_write() {
                 undetermined(why)

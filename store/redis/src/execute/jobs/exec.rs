@@ -6,7 +6,6 @@
 use std::mem::take;
 
 use futures::FutureExt;
-use tinykv_command::effects::Check;
 use tinykv_types::functions::usage;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::UnitResult;
@@ -18,7 +17,7 @@ use crate::cluster::refusal::Outcome;
 use crate::cluster::scripts::ScriptCall;
 use crate::execute::audit::AuditedCall;
 use crate::execute::calls;
-use crate::plan::{Action, Call, Item, Transaction, WatchedKeys};
+use crate::plan::{Action, Call, Item, Transaction, WatchedKey, WatchedKeys};
 
 impl Runner<'_> {
     /// Executes a transaction that contains calls.
@@ -107,7 +106,7 @@ impl Runner<'_> {
 }
 
 /// Returns the state that the watched keys must have.
-pub(super) fn checks(transaction: &Transaction) -> Result<Vec<Check>, Reply> {
+pub(super) fn checks(transaction: &Transaction) -> Result<Vec<WatchedKey>, Reply> {
     transaction
         .watched
         .as_ref()

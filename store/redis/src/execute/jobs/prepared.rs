@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tinykv_command::effects::Check;
 use tinykv_types::reply::Reply;
 use tinykv_types::script::ScriptId;
 use tinykv_types::unit::{Ending, Unit, UnitResult};
@@ -11,7 +10,7 @@ use super::Runner;
 use crate::cluster::refusal;
 use crate::cluster::scripts::no_script;
 use crate::cluster::units::SendResult;
-use crate::plan::Command;
+use crate::plan::{Command, WatchedKey};
 use crate::pubsub::Hub;
 
 /// Commands that are ready to be sent.
@@ -28,7 +27,7 @@ impl Runner<'_> {
     pub(super) async fn prepare<'a>(
         &mut self,
         commands: Vec<&'a Command>,
-        watched: Option<Vec<Check>>,
+        watched: Option<Vec<WatchedKey>>,
     ) -> PreparedUnit<'a> {
         let database = commands.first().map(|it| it.database).unwrap_or_default();
         let mut checked = Vec::with_capacity(commands.len());
@@ -45,9 +44,13 @@ impl Runner<'_> {
             runnable.extend(attached.is_ok().then_some(words));
             checked.push(attached.map(|()| command));
         }
+        let is_transaction = watched.is_some();
+        let watched = watched.into_iter().flatten();
+        let (watched, stamps) = watched.map(|it| (it.check, it.stamp)).unzip();
         let unit = Unit {
-            is_transaction: watched.is_some(),
-            watched: watched.unwrap_or_default(),
+            is_transaction,
+            watched,
+            stamps,
             ..self.unit(runnable, database)
         };
         if unit.has_script() {

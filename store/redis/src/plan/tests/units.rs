@@ -69,8 +69,8 @@ fn excluded_features_are_refused_by_name() {
 
 #[test]
 fn a_direct_call_converts_back_into_its_command() {
-    let lines = "get a, set a 1, mget a b, exists a b, ttl a, pttl a, type a, strlen a, getrange a 1 -2, \
-                 object encoding a";
+    let lines = "GET a, SET a 1, MGET a b, EXISTS a b, TTL a, PTTL a, TYPE a, STRLEN a, GETRANGE a 1 -2, \
+                 OBJECT ENCODING a";
     for (line, database) in lines.split(", ").flat_map(|line| [(line, 0), (line, 15)]) {
         let command = command_of(&calls(&format!("select {database}; {line}"))[0]).expect(line);
         assert_eq!(
@@ -92,20 +92,22 @@ fn consecutive_compatible_commands_are_batched_into_one_call() {
             2,
         ),
         ("blpop l 0; incr a", 1),
-        ("incr a; mget a z; incr a", 1),
+        ("incr a; mget a z; incr a", 3),
+        ("set a 1; mset b 1 z 1; del a z; set a 2; get a; get b", 4),
+        ("get a; hget h f; exists a z; set a 1; get a", 3),
+        ("set a 1", 0),
+        ("set a 1; get a", 0),
+        ("get a; set a 1", 0),
+        ("dbsize; incr a", 0),
         ("watch a; multi; exec", 1),
         ("incr a; multi; flushall; exec", 1),
-        (&["incr a"; 300].join("; "), 256),
+        (&["incr a"; 300].join("; "), 300),
+        (
+            &vec![format!("incr {}", "k".repeat(60_000)); 20].join("; "),
+            17,
+        ),
     ] {
-        let calls = calls(lines);
-        let Call::Job(first) = &calls[0] else {
-            panic!("{lines}")
-        };
-        assert_eq!(
-            Job::batch(Arc::clone(first), calls[1..].iter()).len(),
-            shared,
-            "{lines}"
-        );
+        assert_eq!(Job::batch(calls(lines).iter()).len(), shared, "{lines:.99}");
     }
 }
 
