@@ -29,7 +29,7 @@ pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Number of keys that a load uses. They fit in the memtable.
 pub(crate) const KEYS: u64 = 20_000;
-/// The load of [`Row::Awake`], which keeps 1,000 regions from hibernating.
+/// The load of [`Row::Awake`]. It ends before the regions that were just filled hibernate.
 const PACED_GETS: &str = "get --rate 1000 --distribution uniform";
 /// Number of times that two loads alternate when their CPU times are compared. The speed of a
 /// virtual machine can change by a third between two measurements.
