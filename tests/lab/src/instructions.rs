@@ -37,11 +37,38 @@ impl Workload {
     }
 }
 
-/// Marks the code that callgrind counts, on the calling thread. [`count`] selects this function by
-/// name.
-#[inline(never)]
+/// Runs the code that callgrind counts, on the calling thread.
 fn counted(work: impl FnOnce()) {
+    #[cfg(target_arch = "x86_64")]
+    start_instrumentation();
+    marked(work);
+}
+
+/// [`count`] selects this function by name.
+#[inline(never)]
+fn marked(work: impl FnOnce()) {
     work();
+}
+
+/// Makes callgrind instrument all code from now on. The setup before that runs several times faster.
+#[cfg(target_arch = "x86_64")]
+fn start_instrumentation() {
+    // `VG_USERREQ__START_INSTRUMENTATION` of `callgrind.h`, and five unused arguments.
+    let request: [u64; 6] = [0x4354_0004, 0, 0, 0, 0, 0];
+    // SAFETY: on a processor, this sequence changes only the flags. valgrind recognises it, reads the
+    // request at rax, and answers in rdx.
+    unsafe {
+        std::arch::asm!(
+            "rol rdi, 3",
+            "rol rdi, 13",
+            "rol rdi, 61",
+            "rol rdi, 51",
+            "xchg rbx, rbx",
+            in("rax") request.as_ptr(),
+            inout("rdx") 0_u64 => _,
+            out("rdi") _,
+        );
+    }
 }
 
 /// Runs `program instructions WORK` in callgrind and returns the instructions of one operation.
@@ -53,8 +80,9 @@ pub(crate) fn count(program: &Path, work: &Workload) -> Result<u64, CountError> 
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .args([
             "--collect-atstart=no",
-            "--toggle-collect=*instructions::counted*",
+            "--toggle-collect=*instructions::marked*",
         ])
+        .args(cfg!(target_arch = "x86_64").then_some("--instr-atstart=no"))
         .arg(program)
         .args(["instructions", work.name])
         .output()
