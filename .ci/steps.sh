@@ -9,6 +9,11 @@ scratch=$(mktemp -d)
 beside_pid=
 trap '[ -z "$beside_pid" ] || kill -- "-$beside_pid" || true; rm -rf "$scratch"' EXIT
 
+# Prints the names of the tests that the gate leaves to `.ci/long tests`.
+slow_tests() {
+    grep -v -e '^#' -e '^$' .ci/slow_tests
+}
+
 # cpu_seconds PID: prints the user and system time of a shell and of the descendants that have been waited for.
 cpu_seconds() {
     awk -v ticks="$(getconf CLK_TCK)" '{ printf "%.0f", ($14 + $15 + $16 + $17) / ticks }' "/proc/$1/stat"
