@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::RawService;
 use super::contention::{Age, Contender, HolderId, LockingOutcome};
-use super::locks::{KEYS_MAX, NO_RESPONSE, Participants, Terms, coordinator};
+use super::locks::{KEYS_MAX, Participants, Terms, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, full_disk, request};
@@ -201,29 +201,26 @@ impl RawService {
         owner: &Owner,
         claims: &mut Vec<Claim>,
         bytes_max: Option<usize>,
-    ) -> Result<(), RegionError> {
+    ) -> Result<(), ServeError> {
         if let Some(region) = &self.check_local_leader(&to.target)?.view().region {
             let is_here = |claim: &&Claim| to.space.contains(region, &claim.key);
             claims.truncate(claims.iter().take_while(is_here).count().max(1));
         }
         // Each lock holds a copy of the primary key.
         claims.truncate((CLAIMED_BYTES_MAX / owner.primary.len().max(1)).max(1));
-        if claims.len() > 1 || bytes_max.is_some() {
-            let bytes_max = bytes_max.unwrap_or(usize::MAX);
-            claims.truncate(self.count_fitting_claims(claims, bytes_max).await?);
-        }
+        let bytes_max = bytes_max.unwrap_or(usize::MAX);
+        claims.truncate(self.count_fitting_claims(claims, bytes_max).await?);
         Ok(())
     }
 
     /// Returns the number of leading claims whose values one command should load. They have at most
-    /// `bytes_max`.
+    /// `bytes_max`. An unreadable value ends them, because a replica that must apply its lock would stop.
     async fn count_fitting_claims(
         &self,
         claims: &[Claim],
         bytes_max: usize,
-    ) -> Result<usize, RegionError> {
-        let platform = &self.shared.platform;
-        let snapshot = platform.lsm().snapshot();
+    ) -> Result<usize, ServeError> {
+        let snapshot = self.shared.platform.lsm().snapshot();
         let is_small = |claim: &Claim| match snapshot.try_get(&engine::raw(&claim.key)) {
             Ok(Cached::Found(value)) => {
                 value.len() <= CLAIMED_BYTES_MAX.min(bytes_max) / claims.len()
@@ -234,20 +231,24 @@ impl RawService {
             return Ok(claims.len());
         }
         let claims = claims.to_vec();
-        let counted = platform.on_pool(move || {
-            let mut bytes = 0;
-            let fitting = claims.iter().take_while(|claim| {
-                if bytes >= CLAIMED_BYTES_MAX {
-                    return false;
+        self.on_pool(move || {
+            let (mut count, mut bytes) = (0, 0);
+            while bytes < CLAIMED_BYTES_MAX
+                && let Some(claim) = claims.get(count)
+            {
+                bytes += match snapshot.get(&engine::raw(&claim.key)) {
+                    Ok(value) => value.map_or(0, |it| it.len()),
+                    Err(error) if count == 0 => return Err(error.into()),
+                    Err(_) => break,
+                };
+                if bytes > bytes_max {
+                    break;
                 }
-                // A failed read is reported when the command is applied.
-                let value = snapshot.get(&engine::raw(&claim.key)).ok().flatten();
-                bytes += value.map_or(0, |it| it.len());
-                bytes <= bytes_max
-            });
-            fitting.count()
-        });
-        counted.await.map_err(|_| NO_RESPONSE)
+                count += 1;
+            }
+            Ok(count)
+        })
+        .await
     }
 
     async fn execute_locking(
