@@ -65,7 +65,8 @@ pub struct Args {
     pub(crate) join: Vec<String>,
 
     /// Time for which an empty member listens for stores of an existing cluster before it founds a
-    /// new one; 0 ignores them [default: 3000; 0 on loopback without --initial-cluster]
+    /// new one; 0 ignores them [default: 3000; 0 for placement-1 on loopback without
+    /// --initial-cluster]
     #[arg(long, value_name = "MS")]
     pub(crate) founding_delay_ms: Option<u32>,
 
@@ -193,7 +194,9 @@ impl Args {
 
     /// Returns the time for which an empty member listens for stores before it founds a group.
     pub(crate) fn founding_delay(&self) -> Duration {
-        let is_local = self.initial_cluster.is_empty() && self.addr.ip().is_loopback();
+        // A member with another name probably has a group, and was started without a list.
+        let is_alone = self.initial_cluster.is_empty() && self.name == NAME;
+        let is_local = is_alone && self.addr.ip().is_loopback();
         let default = if is_local { 0 } else { FOUNDING_DELAY_MS };
         Duration::from_millis(self.founding_delay_ms.unwrap_or(default).into())
     }

@@ -118,6 +118,21 @@ fn the_advertised_address_is_never_a_wildcard() {
 }
 
 #[test]
+fn only_a_first_member_alone_on_loopback_founds_without_listening() {
+    let delay = |flags: &[&str]| {
+        Args::parse_from(["p", "--data-dir", "d"].iter().chain(flags)).founding_delay()
+    };
+    assert_eq!(delay(&[]), Duration::ZERO);
+    for flags in [
+        ["--name", "placement-2"],
+        ["--addr", "0.0.0.0:5"],
+        ["--initial-cluster", "placement-1=h:5"],
+    ] {
+        assert_eq!(delay(&flags), Duration::from_secs(3), "{flags:?}");
+    }
+}
+
+#[test]
 fn a_founder_keeps_its_id_and_group_when_the_list_grows() {
     let founders = parse("d", "h:4", &["b=h:2", "d=h:4"]).expect("good");
     let grown = parse("d", "h:4", &["a=h:1", "b=h:2", "c=h:3", "d=h:4"]).expect("good");

@@ -48,7 +48,7 @@ impl Group {
             ids: BTreeSet::new(),
         };
         group.make("a");
-        group.launch("a", &[]);
+        group.launch("a", &["--founding-delay-ms=0"]);
         group.until_voting(&["a"]).await;
         group
     }
