@@ -16,6 +16,7 @@ mod resp;
 mod resp_clients;
 mod resp_followers;
 mod resp_load;
+mod resp_regions;
 mod resp_units;
 mod tikv_changes;
 mod tikv_errors;
