@@ -14,7 +14,7 @@ use tinykv_placement::core::{
 use tinykv_placement::machine::{Machine, SharedState};
 use tinykv_placement::rebuild::Plan;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::Role;
+use tinykv_process::identity::{Identity, Role};
 use tinykv_process::process::Stop;
 use tinykv_proto::placement::JoinResponse;
 use tinykv_raft::Term;
@@ -406,11 +406,18 @@ impl Process for Member {
         self.state = SharedState::default();
         let known = self.open_directory()?;
         let (listed, directory) = (self.initial_cluster.clone(), self.host.directory());
+        // A real founder's identity has the fingerprint of its list. Here all processes have one cluster id.
+        let identity = directory.identity().map(|it| Identity {
+            cluster_id: listed
+                .as_ref()
+                .map_or(it.cluster_id, InitialCluster::fingerprint),
+            ..it
+        });
         let mode = choose_start(
             listed,
             &self.name,
             &address_of(&self.name),
-            directory.identity(),
+            identity,
             known.joined(),
             directory.path(),
         );
