@@ -162,12 +162,8 @@ pub fn admission(
     if member.is_invited() && region.peer(member.id).is_none() {
         return Admission::Accept(member.id);
     }
-    let voters = || region.peers.iter().filter(|it| it.role == PeerRole::Voter);
-    if voters().count() == 2 && voters().any(|it| it.id == member.id) {
-        return Admission::Refuse(format!(
-            "member {name} has joined already, with another data directory, and the group has no \
-             majority without it: restore that directory"
-        ));
+    if let Some(refusal) = irreplaceable_voter(state, region, name) {
+        return Admission::Refuse(refusal);
     }
     if !silent
         .iter()
@@ -186,6 +182,19 @@ pub fn admission(
     }
     removal_blocker(region, member.id, silent, behind)
         .map_or(Admission::Remove(member.id), Admission::RetryLater)
+}
+
+/// Returns the refusal for an empty process called `name`, if that is one of only two voters. The
+/// group then has no leader, so the other voter decides this alone.
+pub(crate) fn irreplaceable_voter(state: &State, region: &Region, name: &str) -> Option<String> {
+    let member = state.members().values().find(|it| it.name == name)?;
+    let voters = || region.peers.iter().filter(|it| it.role == PeerRole::Voter);
+    (voters().count() == 2 && voters().any(|it| it.id == member.id)).then(|| {
+        format!(
+            "member {name} has joined already, with another data directory, and the group has no \
+             majority without it: restore that directory"
+        )
+    })
 }
 
 /// The reason why a member's registration is rejected.

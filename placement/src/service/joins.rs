@@ -1,4 +1,4 @@
-//! The leader's handling of a process that asks to join the group with an empty directory.
+//! The handling of a process that asks to join the group with an empty directory.
 
 use tinykv_proto::placement::{JoinRequest, JoinResponse, NewMember};
 use tonic::Status;
@@ -6,7 +6,7 @@ use tonic::Status;
 use super::Service;
 use super::members::known_members_to_proto;
 use crate::leadership::Leadership;
-use crate::membership::{Admission, admission};
+use crate::membership::{Admission, admission, irreplaceable_voter};
 use crate::state::{Command, MemberRecord, Reply};
 
 impl Service {
@@ -57,6 +57,18 @@ impl Service {
             Reply::Refused(refusal) => Ok(refused(refusal.to_string())),
             _ => Err(Status::unavailable("the member is being added")),
         }
+    }
+
+    /// Refuses a process whose lost directory has cost the group its majority. Fails with UNAVAILABLE
+    /// for any other, which asks again.
+    pub(super) fn refuse_without_leader(
+        &self,
+        request: &JoinRequest,
+    ) -> Result<JoinResponse, Status> {
+        let region = self.group().region().unwrap_or_default();
+        irreplaceable_voter(&self.group().state().read(), &region, &request.name)
+            .map(refused)
+            .ok_or_else(|| Status::unavailable("the placement group has no leader now"))
     }
 
     /// Returns the founder of this name, if it lost its directory before it could register.

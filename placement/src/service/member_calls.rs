@@ -74,7 +74,7 @@ impl placement::members_server::Members for Service {
                 let answer = self.shared.member_clients.join(leader, request).await;
                 answer.map(Response::new)
             }
-            None => Err(Status::unavailable("the placement group has no leader now")),
+            None => self.refuse_without_leader(&request).map(Response::new),
         }
     }
 
