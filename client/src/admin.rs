@@ -40,7 +40,7 @@ pub use keys::{KeyKind, Selection};
 #[doc(hidden)]
 pub use lookup::Lookup;
 #[doc(hidden)]
-pub use operators::Admission;
+pub use operators::{Admission, REPORT_WAIT_MAX};
 pub use pins::Pin;
 pub use region::{Region, Store};
 pub use rules::{Rule, RuleStatus};

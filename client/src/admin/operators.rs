@@ -23,7 +23,7 @@ use crate::routing::{RegionId, StoreId};
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum time to wait for the resulting regions' leaders to report all their replicas.
-const REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
+pub const REPORT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The number of regions that are listed from a known start. It exceeds the parts of one split.
 const PAGE_REGIONS: u32 = 256;
@@ -92,7 +92,9 @@ impl Admin {
             if let Some(operator) = admission.operator {
                 self.wait_for(operator, |_| ()).await?;
             }
-            let after = self.settled(region.id(), Some(region.start()), 1).await?;
+            let after = self
+                .settled(region.id(), Some(region.start()), 1, REPORT_WAIT_MAX)
+                .await?;
             changed.extend(after.iter().map(|it| it.found_as(region.kind())));
         }
         Ok(changed)
@@ -191,14 +193,15 @@ impl Admin {
         }
     }
 
-    /// Returns `count` regions from region `id` on, once their voters on running stores have caught up.
-    /// `start` is the region's first key, if that is known.
+    /// Returns `count` regions from region `id` on, once their voters on running stores have caught up, or
+    /// `patience` has passed. `start` is the region's first key, if that is known.
     #[doc(hidden)]
     pub async fn settled(
         &self,
         id: RegionId,
         start: Option<&[u8]>,
         count: usize,
+        patience: Duration,
     ) -> Result<Vec<Region>, AdminError> {
         let began = Instant::now();
         let range = Bounds::new(start.unwrap_or_default(), &[]);
@@ -210,7 +213,7 @@ impl Admin {
             regions.drain(..at.unwrap_or(regions.len()));
             regions.truncate(count);
             let is_settled = regions.iter().all(|it| is_reported(it, &stores));
-            if is_settled || began.elapsed() >= REPORT_WAIT_MAX {
+            if is_settled || began.elapsed() >= patience {
                 return Ok(regions);
             }
             sleep(POLL_INTERVAL).await;

@@ -6,10 +6,11 @@
 //! error as the step starts, and finally the resulting state or the reason for failure. Rejections
 //! from the placement driver are printed verbatim. A goal that is already met needs no operator.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use serde::Serialize;
-use tinykv_client::admin::Admin;
+use tinykv_client::admin::{Admin, REPORT_WAIT_MAX};
 use tinykv_client::routing::RegionId;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
@@ -20,6 +21,7 @@ use tinykv_proto::placement::{
     AddOperatorRequest, AddPeerOn, MergeInto, MovePeer, OperatorStatus, RemovePeerFrom,
     TransferLeaderTo,
 };
+use tokio::time::Instant;
 
 use super::simulate::{Change, forecast};
 use crate::region_ref::{Finder, KindArgs, RegionRef};
@@ -135,6 +137,9 @@ pub(super) struct Submitter<'a> {
     pub(super) global: &'a Global,
     pub(super) admin: Admin,
     pub(super) waiting: WaitArgs,
+    /// The time that the command may still wait for reports of changed regions. All its operators share it, or
+    /// a lagging store would delay a long split once for each.
+    report_patience: Cell<Duration>,
 }
 
 /// The regions that show the result of an operator.
@@ -247,6 +252,7 @@ impl<'a> Submitter<'a> {
             global: finder.global,
             admin,
             waiting,
+            report_patience: Cell::new(REPORT_WAIT_MAX),
         }
     }
 
@@ -318,7 +324,13 @@ impl<'a> Submitter<'a> {
 
     async fn regions(&self, affected: Affected<'_>) -> Result<Vec<Region>, Failure> {
         let Affected { id, start, count } = affected;
-        let regions = self.admin.settled(RegionId(id), start, count).await?;
+        let (began, patience) = (Instant::now(), self.report_patience.get());
+        let regions = self
+            .admin
+            .settled(RegionId(id), start, count, patience)
+            .await?;
+        self.report_patience
+            .set(patience.saturating_sub(began.elapsed()));
         Ok(regions.iter().map(Region::of).collect())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -146,7 +147,7 @@ impl Split {
         if !self.waiting.wait {
             admin.wait_for(begun, |_| ()).await?;
         }
-        for left in admin.settled(RegionId(id), None, 1).await? {
+        for left in admin.settled(RegionId(id), None, 1, Duration::ZERO).await? {
             if !admin.pin_end(&left).await? {
                 operate::warn_unpinned();
             }
