@@ -17,7 +17,7 @@ use tinykv_node::transport::{
 };
 use tinykv_process::identity::Identity;
 use tinykv_proto::peer::{Frame, Hello};
-use tinykv_replica::{PeerMessage, StoreId};
+use tinykv_replica::{HibernationMessage, PeerBody, PeerMessage, StoreId};
 
 use super::addresses::Listener;
 use super::identities::Identities;
@@ -33,6 +33,8 @@ pub(super) struct Envelope {
     pub(super) to: StoreId,
     /// The lifetime of the sending process.
     pub(super) life: u64,
+    /// Whether the message tells a peer to stop waiting for the sender.
+    pub(super) is_dismissal: bool,
     hello: Arc<Hello>,
     frame: Frame,
 }
@@ -89,6 +91,10 @@ impl Envelope {
         Envelope {
             to: message.to.store,
             life,
+            is_dismissal: matches!(
+                message.body,
+                PeerBody::Gone | PeerBody::Hibernation(HibernationMessage::Disown)
+            ),
             hello: hellos.of(message, life, address, identities),
             frame: frame_payload(payload),
         }

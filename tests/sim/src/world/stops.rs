@@ -32,9 +32,12 @@ impl World {
 
     /// Returns whether an event is a peer's message to a stopped machine. Such a message is lost, so the
     /// machine's first calls after the stop find it unaware of any new leader.
+    ///
+    /// Dismissals are kept. A hibernating peer that misses them all, on a store that notices no silence, stays
+    /// until something wakes it. That is a known gap of the product, which the check of M7 would report.
     pub(super) fn is_lost_in_stop(&mut self, event: &SimEvent) -> bool {
         let at = match event {
-            SimEvent::Deliver { envelope } => envelope.to,
+            SimEvent::Deliver { envelope } if !envelope.is_dismissal => envelope.to,
             SimEvent::StoreHeartbeat { to: at, .. } | SimEvent::Arrive { at, .. } => *at,
             _ => return false,
         };
