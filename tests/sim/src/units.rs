@@ -57,6 +57,8 @@ pub(super) enum Scenario {
     PageRaces,
     /// Pipelines on the stores' Redis ports.
     Connections,
+    /// Only single commands there. Pipelines that span long stops would have too many orders to search.
+    LoneCommands,
 }
 
 /// The settings of all stores in a seed with units.
@@ -139,7 +141,10 @@ impl Application {
     }
 
     pub(super) fn has_connections(&self) -> bool {
-        self.scenario == Scenario::Connections
+        matches!(
+            self.scenario,
+            Scenario::Connections | Scenario::LoneCommands
+        )
     }
 
     async fn run_calls(&self, place: tinykv_backup::Location) {

@@ -102,6 +102,8 @@ pub(super) struct World {
     network_drill: Option<NetworkDrill>,
     /// Whether every process loses its volume in this seed.
     has_wipes: bool,
+    /// Whether each pause is a long stop of a leader.
+    stops_leaders: bool,
     /// The progress of a seed that loses placement.
     rebuild: Option<RebuildPhase>,
     /// The rot drill, which replaces the fault plan in some seeds.

@@ -27,9 +27,9 @@ pub(crate) struct Computer {
     /// Determines which data the disk keeps when the armed crash point is reached.
     pub(crate) crash_mode: CrashMode,
     /// Whether a leader may crash just as it enters or leaves a joint configuration (M11).
-    pub(super) fails_in_joint: bool,
+    pub(crate) fails_in_joint: bool,
     /// Whether the process may crash while it starts, destroys a peer or installs a snapshot.
-    pub(super) fails_in_jobs: bool,
+    pub(crate) fails_in_jobs: bool,
     /// Maximum number of I/Os from the start of a job to such a crash.
     pub(super) job_ios_max: u64,
     /// The sequence number of the sync that will fail.

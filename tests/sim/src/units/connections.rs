@@ -10,15 +10,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tinykv_client::RawClient;
 use tinykv_client::simulation::raw_client;
 use tinykv_machine::probe;
 
-use super::Application;
 use super::history::Operation;
 use super::model::NIL;
 use super::raw_host::RawHost;
 use super::requests::{Request, STRINGS};
 use super::socket::{Reply, Socket};
+use super::{Application, Scenario};
 use crate::transactions::text;
 
 /// Number of pipelines after which a client moves to another store.
@@ -29,6 +30,9 @@ const LATENCY: Duration = Duration::from_micros(50);
 
 /// Time limit of one call of `get_many`.
 const GET_MANY_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Number of consecutive reads that race with one write.
+const READS_PER_RACE: usize = 4;
 
 /// The operations of one pipeline, sorted by what is known about their order.
 #[derive(Default)]
@@ -45,12 +49,21 @@ struct Outcomes {
 impl Application {
     /// Runs all clients until the faults are healed, and then reads their keys.
     pub(super) async fn run_connections(&self) {
-        futures::join!(
-            futures::future::join_all([(); 3].map(|()| self.send_pipelines())),
-            Box::pin(self.watch_slowly()),
-            Box::pin(self.visit_stores()),
-            Box::pin(self.get_many_repeatedly())
-        );
+        let host = Arc::new(RawHost::new(Arc::clone(&self.net), None));
+        let client = raw_client(host, self.net.random_below(u64::MAX), GET_MANY_TIME_MAX);
+        let visits = Box::pin(self.visit_stores());
+        let reads = Box::pin(self.get_many_repeatedly(&client));
+        if self.scenario == Scenario::LoneCommands {
+            futures::join!(visits, reads);
+        } else {
+            futures::join!(
+                futures::future::join_all([(); 3].map(|()| self.send_pipelines())),
+                Box::pin(self.watch_slowly()),
+                visits,
+                Box::pin(self.race_with_writes(&client)),
+                reads
+            );
+        }
         self.await_late_copies().await;
         let read_all = format!("MGET {}", STRINGS.join(" "));
         while self.reply(read_all.clone()).await.is_none() {}
@@ -116,30 +129,56 @@ impl Application {
         while visits.next().await.is_some() {}
     }
 
-    async fn get_many_repeatedly(&self) {
-        let host = Arc::new(RawHost::new(Arc::clone(&self.net), None));
-        let client = raw_client(host, self.net.random_below(u64::MAX), GET_MANY_TIME_MAX);
+    /// Reads keys over and over while an `MSET` writes them, since it is half done only briefly.
+    async fn race_with_writes(&self, client: &RawClient) {
+        while !self.net.is_closing() {
+            let mut writer = Socket::connect(&self.net).await;
+            let mut reader = Socket::connect(&self.net).await;
+            let (keys, write) = self.some_set_many();
+            let read = [Request::Command(format!("MGET {}", keys.join(" ")))];
+            let write = [write];
+            let reads = async {
+                for _ in 0..READS_PER_RACE {
+                    self.get_many(client, &keys).await;
+                }
+            };
+            let commands = async {
+                for _ in 0..READS_PER_RACE {
+                    self.exchange(&mut reader, &read).await;
+                }
+            };
+            futures::join!(self.exchange(&mut writer, &write), reads, commands);
+            self.pause(200).await;
+        }
+    }
+
+    async fn get_many_repeatedly(&self, client: &RawClient) {
         while !self.net.is_closing() {
             self.pause(60).await;
-            let (keys, begin) = (self.some_strings(), self.net.now());
-            let names = keys.iter().copied().map(Bytes::from);
-            let Ok(pairs) = client.get_many(Vec::from_iter(names)).await else {
-                continue;
-            };
-            let value = |key: &&str| {
-                let pair = pairs.iter().find(|(it, _)| it == key);
-                pair.map_or(NIL.to_owned(), |(_, value)| text(value))
-            };
-            let values = Vec::from_iter(keys.iter().map(value));
-            probe::hit("get_many_checked");
-            self.state().history.record(Operation {
-                commands: vec![format!("MGET {}", keys.join(" "))],
-                replies: Some(vec![values.join(" ")]),
-                begin,
-                end: self.net.now(),
-                follows: false,
-            });
+            self.get_many(client, &self.some_strings()).await;
         }
+    }
+
+    async fn get_many(&self, client: &RawClient, keys: &[&'static str]) {
+        let begin = self.net.now();
+        self.net.sleep(LATENCY).await;
+        let names = keys.iter().copied().map(Bytes::from);
+        let Ok(pairs) = client.get_many(Vec::from_iter(names)).await else {
+            return;
+        };
+        let value = |key: &&str| {
+            let pair = pairs.iter().find(|(it, _)| it == key);
+            pair.map_or(NIL.to_owned(), |(_, value)| text(value))
+        };
+        let values = Vec::from_iter(keys.iter().map(value));
+        probe::hit("get_many_checked");
+        self.state().history.record(Operation {
+            commands: vec![format!("MGET {}", keys.join(" "))],
+            replies: Some(vec![values.join(" ")]),
+            begin,
+            end: self.net.now(),
+            follows: false,
+        });
     }
 
     /// Sends requests as one pipeline, and records them. Returns whether the connection is still open.

@@ -138,6 +138,13 @@ impl Application {
         self.some_of(&STRINGS)
     }
 
+    /// Returns a few keys, and an `MSET` of them.
+    pub(super) fn some_set_many(&self) -> (Vec<&'static str>, Request) {
+        let keys = self.some_of(unique_strings());
+        let request = Request::Command(self.set_many(&keys));
+        (keys, request)
+    }
+
     fn some_of(&self, keys: &[&'static str]) -> Vec<&'static str> {
         let mut left = keys.to_vec();
         let take = |_| left.swap_remove(self.net.random_below(left.len() as u64) as usize);
@@ -209,6 +216,10 @@ impl Application {
         if self.net.chance(3) {
             return format!("{} {}", self.pick(&["DEL", "UNLINK"]), keys.join(" "));
         }
+        self.set_many(&keys)
+    }
+
+    fn set_many(&self, keys: &[&str]) -> String {
         let value = self.value();
         let pairs = keys.iter().map(|key| format!(" {key} {value}"));
         format!("MSET{}", String::from_iter(pairs))

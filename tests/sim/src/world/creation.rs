@@ -44,9 +44,8 @@ impl World {
         let network_drill = NetworkDrill::of(seed, setup);
         let (rot_drill, tail_drill) = (RotDrill::of(seed, setup), TailDrill::of(seed, setup));
         let pin_drill = PinDrill::of(seed, setup);
-        let has_disk_drill = rot_drill.is_some() || tail_drill.is_some();
-        let is_drill = drill.is_some() || has_disk_drill || network_drill.is_some();
-        let is_drill = is_drill || pin_drill.is_some();
+        let is_drill = drill.is_some() || rot_drill.is_some() || tail_drill.is_some();
+        let is_drill = is_drill || network_drill.is_some() || pin_drill.is_some();
         let has_sites = focus::has_sites(seed, setup.profile);
         let is_drill = is_drill || has_sites || space_drill::is_drill(seed, setup.profile);
         let setup = &if is_drill {
@@ -56,9 +55,8 @@ impl World {
         };
         let mut weather = Conditions::generate(&mut random).restricted_to(setup);
         if is_drill {
-            size.members = network_drill
-                .as_ref()
-                .map_or(size.members, NetworkDrill::members);
+            let members = network_drill.as_ref().map(NetworkDrill::members);
+            size.members = members.unwrap_or(size.members);
             (size.stores, weather) = (3, Conditions::HEALTHY);
         }
         size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
@@ -115,6 +113,7 @@ impl World {
             plan,
             drill,
             network_drill,
+            stops_leaders: focus == Some(Focus::StoppedLeaders),
             has_wipes: focus == Some(Focus::Wipes),
             rebuild,
             rot_drill: None,
@@ -221,6 +220,7 @@ impl World {
         let scenario = match focus {
             Some(Focus::LaggingCoordinator) => Scenario::PageRaces,
             Some(Focus::Contention | Focus::Outages) => Scenario::Connections,
+            Some(Focus::StoppedLeaders) => Scenario::LoneCommands,
             _ => Scenario::Calls,
         };
         self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units(scenario));
@@ -279,6 +279,11 @@ pub(super) fn store_host(
     if focus == Some(Focus::LaggingFollower) && index == 0 {
         // Slow enough to trail a split, and fast enough to be waited for.
         host.computer.sync_time = Duration::from_millis(random.between(6, 20));
+    }
+    if matches!(focus, Some(Focus::Contention | Focus::StoppedLeaders)) {
+        // These crashes would leave the clients few chances to race.
+        host.computer.fails_in_jobs = false;
+        host.computer.fails_in_joint = false;
     }
     let mut host = host.restricted_to(setup);
     if setup.allows("sleep") {

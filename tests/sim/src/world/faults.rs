@@ -55,6 +55,7 @@ impl World {
                 }
                 host.is_running()
             }
+            Fault::Pause { .. } if self.stops_leaders => self.stop_a_leader(),
             Fault::Pause { process, for_ } => self.pause(address(process), for_),
             Fault::SlowDisk { process, sync } => {
                 self.host(address(process)).computer().sync_time = sync;

@@ -43,6 +43,8 @@ pub(super) enum Focus {
     Contention,
     /// The stores of Redis connections and the leaders of their keys stop, crash and lose their links.
     Outages,
+    /// The leaders of the keys of Redis connections stop in turn, for so long that others are elected.
+    StoppedLeaders,
 }
 
 /// Returns whether the seed's clients send Redis's commands.
@@ -143,6 +145,7 @@ impl Focus {
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             25 if has_units(seed, profile) => Some(Focus::Contention),
+            47 if seed % 200 == 47 => Some(Focus::StoppedLeaders),
             47 if has_units(seed, profile) => Some(Focus::Outages),
             40 => Some(Focus::SnapshotAfterSplit),
             44 if has_wipes(seed) => Some(Focus::Wipes),
@@ -162,7 +165,7 @@ impl Focus {
             Focus::LaggingFollower => (1, 4),
             Focus::Succession => (1, 1),
             Focus::Wipes => (3, 4),
-            Focus::Contention | Focus::Outages => (1, 6),
+            Focus::Contention | Focus::Outages | Focus::StoppedLeaders => (1, 6),
         };
         let members_max = match self {
             // One replacement at a time. A third process could lose every member that it knows, and
@@ -172,7 +175,7 @@ impl Focus {
         };
         let (stores, first_regions) = match self {
             // With a fourth store, some connections have no replica of a key.
-            Focus::Contention | Focus::Outages => (size.stores.min(4), 3),
+            Focus::Contention | Focus::Outages | Focus::StoppedLeaders => (size.stores.min(4), 3),
             _ => (3, 1),
         };
         Size {
@@ -206,6 +209,7 @@ impl Focus {
             Focus::LaggingCoordinator => &["split", "transfer_leader", "heal"],
             Focus::Wipes => &["split", "split", "merge", "transfer_leader", "crash"],
             Focus::Contention => &["split", "merge", "transfer_leader", "move_peer"],
+            Focus::StoppedLeaders => &["pause", "pause", "split", "transfer_leader"],
             Focus::Outages => &[
                 "pause",
                 "pause",
