@@ -80,7 +80,7 @@ fn a_scatter_waits_for_an_unhealthy_region() {
     assert_eq!((left.left, left.moving), (1, 0));
     assert_eq!(
         left.blocked_by,
-        ["region 1003 lacks a healthy voter or a known leader"]
+        ["store 1000 is disconnected: start it again, or see `explain store 1000`"]
     );
 }
 

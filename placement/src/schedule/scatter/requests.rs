@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tinykv_raft::GroupId;
 
+use super::Scatterer;
 use super::status::Status;
 use crate::schedule::{Cluster, ClusterModel, ManualRefusal, Operator, Rule};
 use crate::state::Settings;
@@ -17,6 +18,9 @@ const REQUESTS_MAX: usize = 64;
 
 /// A scatter fails after this time without an operator.
 const PATIENCE: Duration = Duration::from_mins(5);
+
+/// The time that a region may take to settle after its operator. Such a wait is not reported.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// A series of single regions ends after this time without a further one, or at this length.
 const SERIES_PAUSE_MAX: Duration = Duration::from_mins(10);
@@ -49,7 +53,7 @@ pub(super) struct Scatter {
 /// The progress of a scatter request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScatterProgress {
-    /// Number of regions that may still be moved.
+    /// An estimate of the regions that must still move. It is 0 only once the scatter has ended.
     pub left: u32,
     /// Number of those regions that have a scatter operator running.
     pub moving: u32,
@@ -185,9 +189,14 @@ impl Cluster<'_> {
             let moving = scatter
                 .operators(self.view)
                 .filter(|it| is_named(&it.region));
+            let left = Scatterer::new(self, scatter, &[])
+                .regions_left()
+                .clamp(1, left);
             progress.left += u32::try_from(left).unwrap_or(u32::MAX);
             progress.moving += u32::try_from(moving.count()).unwrap_or(u32::MAX);
-            if let Status::Waiting(sentence) = self.scatter_status(scatter) {
+            let is_settling = scatter.budgets.values().any(|it| *it < SCATTERS_MAX)
+                && self.now < scatter.progressed_at + SETTLE_TIME;
+            if !is_settling && let Status::Waiting(sentence) = self.scatter_status(scatter) {
                 progress.blocked_by.push(sentence);
             }
         }

@@ -1,13 +1,18 @@
 //! Decides whether a scatter has reached its goal. A plan without a move does not show that: a store or
 //! a region may merely be unready, or the plan may have had no room.
 
+use std::time::Duration;
+
 use tinykv_replica::StoreId;
 
 use super::Scatterer;
 use super::requests::{SCATTERS_MAX, Scatter};
 use crate::schedule::store_loads::StoreLoads;
 use crate::schedule::{Cluster, Rejection};
-use crate::view::RegionView;
+use crate::view::{RegionView, StoreState};
+
+/// A scatter waits this long for a silent store, which is enough for a restart.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The state of a scatter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +41,9 @@ impl Cluster<'_> {
         };
         if let Some(region) = scatterer.regions.iter().find(is_unwell) {
             let id = region.region.id;
+            if let Some(status) = region.voters().find_map(|it| self.silent_status(it.store)) {
+                return status;
+            }
             return Status::Waiting(format!(
                 "region {id} lacks a healthy voter or a known leader"
             ));
@@ -51,9 +59,43 @@ impl Cluster<'_> {
         }
         result
     }
+
+    /// Returns the status of a scatter that needs this store, if the store is silent.
+    fn silent_status(self, store: StoreId) -> Option<Status> {
+        let state = self.state(store);
+        if !matches!(state, StoreState::Disconnected | StoreState::Down) {
+            return None;
+        }
+        let sentence =
+            format!("store {store} is {state}: start it again, or see `explain store {store}`");
+        Some(
+            if self.view.stores[&store].silence(self.now) >= SILENCE_MAX {
+                Status::Blocked(sentence)
+            } else {
+                Status::Waiting(sentence)
+            },
+        )
+    }
 }
 
 impl Scatterer<'_> {
+    /// Estimates the number of regions that are moving or must still move.
+    pub(super) fn regions_left(&self) -> usize {
+        let surplus = |loads: &StoreLoads| -> usize {
+            let counts = loads.counts.values().map(|it| *it as usize);
+            let share = counts
+                .clone()
+                .sum::<usize>()
+                .div_ceil(loads.counts.len().max(1));
+            counts.map(|it| it.saturating_sub(share)).sum()
+        };
+        let unsettled = self
+            .regions
+            .iter()
+            .filter(|it| !self.cluster.is_settled(it));
+        surplus(&self.peers) + surplus(&self.leaders) + unsettled.count()
+    }
+
     /// Returns the status of each move and transfer of the region that would spread the set more evenly.
     fn needed_changes(&self, region: &RegionView) -> Vec<Status> {
         let mut changes = Vec::new();
@@ -98,6 +140,7 @@ impl Scatterer<'_> {
             Some(why @ (Rejection::NoSpace | Rejection::NoRoom | Rejection::NoMemory)) => {
                 Status::Blocked(sentence(&format_args!("store {to} ({why})")))
             }
+            _ if let Some(status) = self.cluster.silent_status(to) => status,
             _ if self.scatter.budgets[&id] == 0 => Status::Blocked(sentence(&format_args!(
                 "the region has had {SCATTERS_MAX} operators; see `explain region {id}`"
             ))),

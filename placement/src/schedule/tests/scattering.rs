@@ -186,7 +186,10 @@ fn a_scatter_waits_for_a_store_and_then_fails_with_the_reason() {
     world.stats(6, |it| it.is_stopping = true);
     settle(&mut world);
     let waiting = progress(&mut world, NOW);
-    assert_eq!((waiting.left, &waiting.failure), (12, &None));
+    assert!(
+        (1..12).contains(&waiting.left) && waiting.failure.is_none(),
+        "{waiting:?}"
+    );
     let reason = &waiting.blocked_by[0];
     assert!(
         reason.ends_with("to store 6: store 6 (shutting down)"),
@@ -224,7 +227,7 @@ fn a_scatter_fails_at_once_for_pins_or_for_lack_of_room() {
         assert!(!world.view.scatters.contains(GroupId(1)));
         world.scatter(1..=12);
         let again = Cluster::new(&world.view, &world.settings, NOW).scatter_progress(None);
-        assert_eq!((again.left, again.failure), (12, None));
+        assert!(again.left > 0 && again.failure.is_none(), "{again:?}");
     }
 }
 
@@ -244,4 +247,33 @@ fn the_number_of_scatters_is_limited() {
         Err(ManualRefusal::TooManyScatters { count: 64 })
     );
     assert_eq!(begin(&[1, 101]), Ok(()), "it replaces the same request");
+}
+
+#[test]
+fn a_scatter_soon_fails_for_a_silent_store_and_names_it() {
+    // Store 2 has replicas of the regions, and store 6 should get some.
+    for store in [2, 6] {
+        let mut world = piled(12);
+        let reason = format!(
+            "store {store} is disconnected: start it again, or see `explain store {store}`"
+        );
+        world.silent_for(store, 10);
+        settle(&mut world);
+        assert_eq!(progress(&mut world, NOW).blocked_by, [&*reason]);
+        world.silent_for(store, 20);
+        assert_eq!(progress(&mut world, NOW).failure, Some(reason));
+    }
+}
+
+#[test]
+fn a_region_that_settles_after_its_move_is_not_reported_as_blocking() {
+    let mut world = piled(2);
+    let decision = world.plan().remove(0);
+    let id = decision.region;
+    world.begin(decision);
+    let operator = world.view.operators.take(id).expect("it runs");
+    world.view.scatters.on_operator_ended(&operator, NOW);
+    world.known(id.0).leader = None;
+    let settling = progress(&mut world, NOW);
+    assert_eq!((settling.left, settling.blocked_by.len()), (2, 0));
 }
