@@ -96,6 +96,13 @@ pub fn decide(
     let cluster = Cluster::new(view, settings, now);
     let case = RequestChecker { cluster, region };
     if case.is_met(request) {
+        // A replica on a dead or draining store does not stay there.
+        if let ManualRequest::TransferLeader { to }
+        | ManualRequest::AddPeer { to }
+        | ManualRequest::MovePeer { to: Some(to), .. } = *request
+        {
+            case.check_up(to)?;
+        }
         return Err(ManualRefusal::AlreadyMet { region: id });
     }
     let action = match request {

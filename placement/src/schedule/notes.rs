@@ -35,7 +35,7 @@ impl Cluster<'_> {
                 }
             )
         }));
-        notes.extend(self.pin_of(region).map(|it| pin_note(it, region)));
+        notes.extend(self.pin_of(region).map(|it| pin_note(self, it, region)));
         if !self.lacks_majority(region) && region.voters().any(|it| self.is_silent(it.store)) {
             notes.push(format!(
                 "peers are replaced after {} s of silence",
@@ -168,10 +168,11 @@ impl Cluster<'_> {
     }
 }
 
-fn pin_note(pin: &Pin, region: &RegionView) -> String {
+fn pin_note(cluster: Cluster<'_>, pin: &Pin, region: &RegionView) -> String {
     let replicas = (pin.stores.iter()).map(|it| format!(", its replica on store {it}"));
     let leader = pin.leader.map(|it| format!(", its leader on store {it}"));
-    let difference = pin_difference(pin, Some(region)).map(|it| format!(" (not met: {it})"));
+    let difference =
+        pin_difference(cluster, pin, Some(region)).map(|it| format!(" (not met: {it})"));
     let parts = String::from_iter(replicas.chain(leader).chain(difference));
     format!("pinned until `region unpin`: its first key{parts}")
 }

@@ -79,13 +79,29 @@ impl<'a> Cluster<'a> {
 }
 
 /// Returns a clause on how the region that begins at a pin's bound differs from the pin, if it does.
-pub(crate) fn pin_difference(pin: &Pin, region: Option<&RegionView>) -> Option<String> {
+pub(crate) fn pin_difference(
+    cluster: Cluster<'_>,
+    pin: &Pin,
+    region: Option<&RegionView>,
+) -> Option<String> {
     let Some(region) = region else {
         return Some("no region begins here".to_owned());
     };
-    let mut stores = pin.stores.iter().chain(&pin.leader);
-    if let Some(store) = stores.find(|it| region.voters().all(|peer| peer.store != **it)) {
-        return Some(format!("store {store} has no replica"));
+    for store in pin.stores.iter().chain(&pin.leader) {
+        match cluster.state(*store) {
+            StoreState::Tombstone | StoreState::Unknown => {
+                return Some(format!(
+                    "store {store} was removed; release the pin with `region unpin`"
+                ));
+            }
+            _ if region.voters().all(|peer| peer.store != *store) => {
+                return Some(format!("store {store} has no replica"));
+            }
+            state @ (StoreState::Disconnected | StoreState::Down) => {
+                return Some(format!("store {store} is {state}"));
+            }
+            StoreState::Joined | StoreState::Up | StoreState::Offline => {}
+        }
     }
     let pinned = pin.leader?;
     match region.leader {

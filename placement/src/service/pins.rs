@@ -1,5 +1,7 @@
 //! The RPC that pins and releases bounds, and lists the pins.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tinykv_proto::pdpb::{ErrorType, ResponseHeader};
 use tinykv_proto::placement::{PinStatus, PinsRequest, PinsResponse};
@@ -7,8 +9,8 @@ use tonic::Status;
 
 use super::{Service, error_header, refusal_header};
 use crate::leadership::Leadership;
-use crate::schedule::{ClusterModel, SPLIT_KEY_BYTES_MAX, pin_difference};
-use crate::state::{Command, Pin, PinChanges, Reply};
+use crate::schedule::{Cluster, ClusterModel, SPLIT_KEY_BYTES_MAX, pin_difference};
+use crate::state::{Command, Pin, PinChanges, Reply, Settings};
 
 /// Maximum number of bounds in a request, and of pins in a response.
 const BOUNDS_MAX: usize = 1_000;
@@ -40,6 +42,7 @@ impl Service {
                 response.released = u32::try_from(released).unwrap_or(u32::MAX);
             }
         }
+        let (settings, now) = (*self.group().state().read().settings(), self.group().now());
         let coordinator = leadership.coordinator();
         // No further merge crosses the pins, but one that has begun may complete.
         if header.error.is_none()
@@ -48,7 +51,7 @@ impl Service {
             let sentence = format!("region {region} is being merged: try again in a moment");
             header = error_header(header, ErrorType::DuplicatedEntry, sentence);
         }
-        list(coordinator.view(), &request, &mut response);
+        list(coordinator.view(), &settings, now, &request, &mut response);
         response.header = Some(header);
         Ok(response)
     }
@@ -94,9 +97,16 @@ fn requested_changes(view: &ClusterModel, request: &PinsRequest) -> PinChanges {
 }
 
 /// Adds one page of the requested range to the response.
-fn list(view: &ClusterModel, request: &PinsRequest, response: &mut PinsResponse) {
+fn list(
+    view: &ClusterModel,
+    settings: &Settings,
+    now: Duration,
+    request: &PinsRequest,
+    response: &mut PinsResponse,
+) {
     let (end, limit) = (&request.end_key, BOUNDS_MAX.min(request.limit as usize));
     let pins = view.pins.range::<Bytes, _>(&request.start_key..);
+    let cluster = Cluster::new(view, settings, now);
     let mut bytes = 0;
     for (bound, pin) in pins.take_while(|(bound, _)| end.is_empty() || *bound < end) {
         if response.pins.len() == limit || bytes >= PAGE_BYTES {
@@ -104,11 +114,11 @@ fn list(view: &ClusterModel, request: &PinsRequest, response: &mut PinsResponse)
             break;
         }
         bytes += bound.len();
-        response.pins.push(status(view, bound, pin));
+        response.pins.push(status(view, cluster, bound, pin));
     }
 }
 
-fn status(view: &ClusterModel, bound: &Bytes, pin: &Pin) -> PinStatus {
+fn status(view: &ClusterModel, cluster: Cluster<'_>, bound: &Bytes, pin: &Pin) -> PinStatus {
     let region = view.regions.containing(bound);
     let region = region.filter(|it| it.region.start == *bound);
     PinStatus {
@@ -116,6 +126,6 @@ fn status(view: &ClusterModel, bound: &Bytes, pin: &Pin) -> PinStatus {
         store_ids: pin.stores.iter().map(|it| it.0).collect(),
         leader_store_id: pin.leader.map_or(0, |it| it.0),
         region_id: region.map_or(0, |it| it.region.id.0),
-        difference: pin_difference(pin, region).unwrap_or_default(),
+        difference: pin_difference(cluster, pin, region).unwrap_or_default(),
     }
 }

@@ -197,9 +197,27 @@ fn a_manual_request_replaces_the_pins_that_it_contradicts() {
 }
 
 #[test]
+fn a_replica_on_a_silent_store_meets_no_goal() {
+    let mut world = World::new(4, 3);
+    world.region(1, &[1, 2, 3]);
+    world.silent_for(3, 60);
+    let request = ManualRequest::MovePeer {
+        from: None,
+        to: Some(StoreId(3)),
+    };
+    let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
+    assert_eq!(
+        refusal.expect_err("it is silent").to_string(),
+        "store 3 is disconnected: name a store that is up"
+    );
+}
+
+#[test]
 fn an_explanation_says_whether_a_pin_is_met() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
+    world.silent_for(3, 60);
+    world.join(5, StoreLifecycle::Tombstone);
     for (stores, leader, expected) in [
         (&[][..], 0, ""),
         (&[2], 1, ", its replica on store 2, its leader on store 1"),
@@ -207,6 +225,16 @@ fn an_explanation_says_whether_a_pin_is_met() {
             &[4],
             0,
             ", its replica on store 4 (not met: store 4 has no replica)",
+        ),
+        (
+            &[3],
+            0,
+            ", its replica on store 3 (not met: store 3 is disconnected)",
+        ),
+        (
+            &[5],
+            0,
+            ", its replica on store 5 (not met: store 5 was removed; release the pin with `region unpin`)",
         ),
         (&[], 2, ", its leader on store 2 (not met: store 1 leads)"),
     ] {
