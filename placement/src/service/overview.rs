@@ -314,6 +314,7 @@ fn list_stores(
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
     let (counts, settings) = (view.store_counts(), persisted.settings());
+    let needed_by_rules = persisted.stores_needed_by_rules();
     let (lags, mut needed) = (lag_bytes(view), BTreeMap::new());
     for peer in without_majority.iter().flat_map(|it| it.voters()) {
         *needed.entry(peer.store).or_default() += 1;
@@ -368,7 +369,7 @@ fn list_stores(
                 drain_obstacle: String::new(),
                 loss_obstacle: String::new(),
                 starved_us: store.starvation.delay_us.filter(|_| is_heard),
-                is_needed: persisted.is_needed(*id),
+                is_needed: persisted.is_needed(*id) || needed_by_rules.contains(id),
                 region_memory_bytes: view.region_memory(*id).bytes,
                 region_memory_bytes_max: store.stats.region_memory_bytes_max,
                 slow_score: store.stats.slow_score,

@@ -94,9 +94,14 @@ pub(super) fn statuses(
         if let Some(status) = statuses.get_mut(prefix)
             && status.obstacle.is_empty()
         {
+            let mut rules = view.rules.resolved().iter();
+            let rule = rules
+                .find(|it| it.prefix == *prefix)
+                .expect("it has a status");
+            let labels = &rule.required;
             let plural = if count == 1 { "" } else { "s" };
             status.obstacle = format!(
-                "it blocks the repair of {count} region{plural}: no other running store has its labels"
+                "it blocks the repair of {count} region{plural}: start another store with {labels}"
             );
         }
     }

@@ -102,6 +102,25 @@ impl State {
         Ok(())
     }
 
+    /// Returns the stores whose drain is refused because a rule needs them.
+    pub(crate) fn stores_needed_by_rules(&self) -> Vec<StoreId> {
+        let mut rules = self.placement_rules.resolved().iter();
+        if rules.all(|it| it.replicas.is_none() && it.required.is_empty()) {
+            return Vec::new();
+        }
+        let stores = self.labelled_stores();
+        let mut needed = Vec::new();
+        for rule in self.placement_rules.resolved() {
+            if self.replica_obstacle(rule, stores.iter()).is_none() {
+                needed.extend(stores.iter().map(|it| it.id).filter(|id| {
+                    let others = stores.iter().filter(|it| it.id != *id);
+                    self.replica_obstacle(rule, others).is_some()
+                }));
+            }
+        }
+        needed
+    }
+
     /// Checks that no rule needs a split among the keys with this prefix.
     pub(in crate::state) fn check_no_rule_divides(&self, kept: &Bytes) -> Result<(), Refusal> {
         self.placement_rules

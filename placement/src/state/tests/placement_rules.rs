@@ -94,6 +94,8 @@ fn a_change_that_makes_a_rule_impossible_is_refused() {
         let sentence = refused(&mut state, command).to_string();
         assert!(sentence.contains(words), "{sentence}");
     }
+    let needed = [1_000, 1_001, 1_002].map(StoreId);
+    assert_eq!(state.stores_needed_by_rules(), needed);
     for command in [set("k", 1, "", ""), drain(1_004)] {
         assert_eq!(apply(&mut state, command), Reply::Done);
     }
