@@ -85,7 +85,11 @@ function choices({ tag }, { matches = [], region }, key) {
     button.setAttribute("aria-pressed", `${id === region?.id}`);
     return button;
   });
-  return [Object.assign(tag("p", "", ...buttons), { id: "kinds" })];
+  // Only a region's size is known, not whose keys it holds, so the choice stays with the user.
+  const isEmpty = matches.some((it) => it.region === region?.id && !it.has_data);
+  const other = matches.find((it) => it.has_data);
+  const hint = isEmpty && other ? [tag("p", "", `This region is empty. As a ${KINDS[other.kind][0]}, the key is in region ${other.region}, which has data.`)] : [];
+  return [Object.assign(tag("p", "", ...buttons), { id: "kinds" }), ...hint];
 }
 
 /**
