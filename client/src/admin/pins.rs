@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tinykv_keys::OwnedBounds;
 use tinykv_keys::cluster_version::PINS_FROM;
+use tinykv_keys::{KeySet, OwnedBounds, memcomparable};
 use tinykv_proto::placement::{PinStatus, PinsRequest};
 use tracing::warn;
 
@@ -58,8 +58,8 @@ impl Admin {
 
     /// Releases pins, and returns them. The scheduler may then merge and move those regions.
     ///
-    /// A range releases the pins of the regions that begin in it. A single key releases the pin of a split at
-    /// it. If no region begins at the key, it releases the pin of its region, provided that this names a store.
+    /// A range releases the pins of the regions that begin in it. A single key releases only a pin at that key,
+    /// and never that of the region around it, which may belong to other keys.
     pub async fn unpin(&self, kind: KeyKind, selection: Selection) -> Result<Vec<Pin>, AdminError> {
         let pins = match selection {
             Selection::Range { from, to } => {
@@ -79,35 +79,18 @@ impl Admin {
 
     async fn pins_of_keys(&self, kind: KeyKind, keys: &[Bytes]) -> Result<Vec<Pin>, AdminError> {
         let sets = self.key_sets(kind);
-        let mut around = span_of_keys(&sets, keys);
-        // The first key's region may begin before it.
-        around.start.clear();
-        let mut pins = self.pins_in(around).await?;
-        if pins.is_empty() {
-            return Ok(pins);
-        }
-        let locator = self.locator(kind, keys).await?;
-        let (mut at_keys, mut inner_keys) = (BTreeSet::new(), Vec::new());
-        for key in keys {
-            let beginning = locator.beginning_at(key)?;
-            let mut bounds = Vec::from_iter(beginning.iter().map(start_of));
-            // A split that has failed leaves a pin without a region.
-            let cuts = sets
-                .iter()
-                .map(|it| Bytes::from(it.cut_before(key).into_bytes()));
-            bounds.extend(cuts.filter(|cut| pins.binary_search_by(|it| it.bound.cmp(cut)).is_ok()));
-            if bounds.is_empty() {
-                inner_keys.push(key.clone());
+        let mut bounds = BTreeSet::new();
+        for set in &sets {
+            for key in keys {
+                bounds.insert(set.cut_before(key).into_bytes());
+                // An automatic split cuts at the whole encoding.
+                if *set != KeySet::RAW {
+                    bounds.insert(memcomparable::encode(&set.prefixed(key)));
+                }
             }
-            at_keys.extend(bounds);
         }
-        let holding = locator.find_all(&inner_keys).await?;
-        let holding = BTreeSet::from_iter(holding.iter().map(start_of));
-        // A plain bound before a key comes from the split at another key.
-        pins.retain(|it| {
-            let names_store = !it.stores.is_empty() || it.leader.is_some();
-            at_keys.contains(&it.bound) || (names_store && holding.contains(&it.bound))
-        });
+        let mut pins = self.pins_in(span_of_keys(&sets, keys)).await?;
+        pins.retain(|it| bounds.contains(&it.bound[..]));
         Ok(pins)
     }
 
@@ -176,10 +159,6 @@ impl Admin {
 
 pub(super) fn warn_unpinned() {
     warn!("the change is not pinned and may be undone: pins need cluster version {PINS_FROM}");
-}
-
-fn start_of(region: &Region) -> Bytes {
-    Bytes::copy_from_slice(region.start())
 }
 
 /// Divides bounds among requests.

@@ -44,8 +44,10 @@ pub fn read_keys(
         } else if line.contains('\t') {
             Err(r"a line has one key and no value: write a tab in a key as \t".to_owned())
         } else if let Some(other) = other_format(line, index == 0) {
+            let first = line.bytes().next().filter(u8::is_ascii);
+            let digits = first.map_or("NN".to_owned(), |it| format!("{it:02x}"));
             Err(format!(
-                r"a list has one plain key on each line, and this looks like {other}: if it is a key, begin it with \xNN"
+                r"a list has one plain key on each line, and this looks like {other}: if it is a key, write its first character as \x{digits}"
             ))
         } else {
             format.parse(line)
@@ -135,6 +137,7 @@ mod tests {
             (" 1) item/h\n", "redis-cli"),
             ("- item/a\n- item/b\n", "YAML"),
             ("| item/a |\n", "table"),
+            (" item/a\n", r"\x20"),
             ("item/f\0item/g\0", "zero byte"),
         ] {
             let read = read(file.as_bytes());
