@@ -68,11 +68,22 @@ fn the_commands_of_the_guide_work() {
                 tenant["pin"]["leader_store_id"], tenant["leader"]["store_id"],
                 "{pins}"
             );
+            a_move_names_the_pin_that_it_releases(&cluster);
         }
     }
     assert!(
         printed.contains("placement-2") && !printed.contains("placement-1"),
         "{printed}"
+    );
+}
+
+fn a_move_names_the_pin_that_it_releases(cluster: &Cluster) {
+    let pinned = cluster.address(Node::Store(3));
+    let output = cluster.ctl(&["region", "move", "shop/acme/", "--from", pinned, "--wait"]);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && notes.contains("releases the pinned replica"),
+        "{output:?}"
     );
 }
 

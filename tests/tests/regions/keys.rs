@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use tinykv_harness::Cluster;
+use tinykv_harness::{Cluster, pause_between_polls};
+use tokio::time::Instant;
 
 use super::{encoded_route, items, raw_route, started, texts};
+use crate::TIME_LIMIT;
 
 #[test]
 fn commands_without_a_flag_take_the_region_of_the_stored_keys() {
@@ -14,6 +16,8 @@ fn commands_without_a_flag_take_the_region_of_the_stored_keys() {
     the_stored_keys_choose_the_region(&cluster);
     a_change_in_doubt_is_refused(&cluster);
     a_split_and_a_rule_share_their_bounds(&cluster);
+    a_flag_makes_digits_a_key(&cluster);
+    notes_name_what_a_command_leaves_alone(&cluster);
     pins_keep_splits_until_they_are_released(&cluster);
 }
 
@@ -104,7 +108,6 @@ fn a_change_in_doubt_is_refused(cluster: &Cluster) {
         format!("region merge {key} shop/tenants/a/"),
         format!("region scatter {key}"),
         format!("region split --region {key}"),
-        format!("region unpin {key}"),
         format!("operator cancel --region {key}"),
     ] {
         cluster.assert_refused(&command, "choose the kind with --raw or --txn");
@@ -138,6 +141,56 @@ fn a_split_and_a_rule_share_their_bounds(cluster: &Cluster) {
         json!({ "skipped": 1 })
     );
     cluster.json("rule remove --prefix shop/tenants/b/");
+}
+
+fn a_flag_makes_digits_a_key(cluster: &Cluster) {
+    let id = raw_route(cluster, b"shop/tenants/c/").0;
+    let of_key = raw_route(cluster, id.to_string().as_bytes()).0;
+    assert_ne!(id, of_key);
+    assert_eq!(cluster.json(&format!("region show {id}"))["id"], id);
+    assert_eq!(
+        cluster.json(&format!("region show --raw {id}"))["id"],
+        of_key
+    );
+    assert_eq!(
+        cluster.json(&format!("region unpin --raw {id}"))["released"],
+        json!([])
+    );
+    let line = format!(
+        "region move --raw {id} --to {} --no-pin",
+        cluster.stores()[0]
+    );
+    assert_eq!(cluster.json(&line)["regions"][0]["id"], of_key);
+    // The two spaces enclose an empty argument.
+    cluster.assert_refused("region split  --wait", "the key is empty");
+}
+
+fn notes_name_what_a_command_leaves_alone(cluster: &Cluster) {
+    let notes = |line: &str| {
+        let output = cluster.ctl(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8_lossy_owned(output.stderr)
+    };
+    let store = cluster.stores().remove(0);
+    let moved = notes(&format!(
+        "region move --txn shop/tenants/ --to {store} --no-pin"
+    ));
+    assert!(moved.contains("further regions"), "{moved}");
+
+    // A key inside a region does not release its pin, even if that names a store.
+    cluster.json(&format!("region move --txn shop/tenants/a/ --to {store}"));
+    let id = encoded_route(cluster, b"shop/tenants/a/");
+    let hint = notes("region unpin --txn shop/tenants/a/order/");
+    assert!(hint.contains(&format!("`region unpin {id}`")), "{hint}");
+    let end = notes("region unpin --prefix shop/tenants/b/");
+    assert!(end.contains("shop/tenants/b0, stays pinned"), "{end}");
+
+    notes("txn put tenant/one/k1 value --keyspace DEFAULT");
+    let began = Instant::now();
+    while !notes("region find tenant/one/").contains("--txn --keyspace DEFAULT") {
+        assert!(began.elapsed() < TIME_LIMIT, "no hint at the keyspace");
+        pause_between_polls();
+    }
 }
 
 fn pins_keep_splits_until_they_are_released(cluster: &Cluster) {

@@ -101,8 +101,9 @@ fn a_move_can_be_repeated_and_is_pinned(admin: &Admin) -> Outcome {
         (&pins[0].stores[..], pins[0].leader),
         (&[spare][..], Some(spare))
     );
+    assert_eq!(admin.unpin(TRANSACTIONAL, Selection::keys([key]))?, []);
     assert_eq!(
-        admin.unpin(TRANSACTIONAL, Selection::keys([key]))?[0].bound,
+        admin.unpin(TRANSACTIONAL, Selection::keys(["tenants/acme/"]))?[0].bound,
         pins[0].bound
     );
     assert!(admin.pins()?.iter().all(|it| it.bound != pins[0].bound));

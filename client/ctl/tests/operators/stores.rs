@@ -78,7 +78,7 @@ async fn regions_are_scattered_waited_for_and_refused() {
     );
     assert_eq!(
         ran.err,
-        "2 regions left to spread, 1 being moved\n1 regions left to spread, 1 being moved\n"
+        "2 regions left to spread, 1 being moved\n1 region left to spread, 1 being moved\n"
     );
     let asked = std::mem::take(&mut fake.world().scatters);
     let begun: Vec<bool> = asked.iter().map(|asked| asked.begin).collect();

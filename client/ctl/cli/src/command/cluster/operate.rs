@@ -23,8 +23,9 @@ use tinykv_proto::placement::{
 };
 use tokio::time::Instant;
 
+use super::pins;
 use super::simulate::{Change, forecast};
-use crate::region_ref::{Finder, KindArgs, RegionRef};
+use crate::region_ref::{Finder, KindArgs, Named, RegionRef};
 use crate::status::{Operator, Region};
 use crate::store_ref::StoreRef;
 
@@ -36,7 +37,7 @@ const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct RegionSelector {
-    /// Region id, or a key in the region; digits alone are an id
+    /// Region id, or a key in the region; digits alone are an id, unless a flag gives the kind of the keys
     #[arg(value_name = "REGION")]
     id: Option<RegionRef>,
     /// The region that holds this key, in the format of --format
@@ -170,7 +171,7 @@ impl Merge {
         let submitter = Submitter::new(&finder, self.waiting, PinArgs::default());
         let has_key = [&self.source, &self.target]
             .iter()
-            .any(|it| matches!(it, RegionRef::Key(_)));
+            .any(|it| matches!(finder.named(it), Ok(Named::Key(_))));
         if source == target_region_id && has_key {
             return submitter.report_met(source).await;
         }
@@ -269,7 +270,12 @@ impl<'a> Submitter<'a> {
         if self.waiting.dry_run {
             return forecast(self.global, Change::Operator(request)).await;
         }
+        let pinned = pins::of_region(&self.admin, region_id).await?;
         let admission = self.admin.start(request).await?;
+        if let Some(before) = pinned.filter(|it| !it.stores.is_empty() || it.leader.is_some()) {
+            let after = pins::of_region(&self.admin, region_id).await?;
+            pins::note_released_stores(region_id, &before, after.as_ref());
+        }
         if admission.lacks_pin {
             warn_unpinned();
         }

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
-use tinykv_client::admin::{Pin, Selection};
+use tinykv_client::admin::{Admin, Pin, Selection};
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, Output, format_count};
+use tinykv_keys::prefix_end;
 use tinykv_records::text;
 
 use super::key_file;
-use crate::region_ref::{KindArgs, RegionRef};
+use crate::region_ref::{Finder, KindArgs, RegionRef};
 use crate::status::{Region, format_bounds};
 
 /// The number of released pins that the command's sentence names.
@@ -22,7 +24,7 @@ const NAMED_MAX: usize = 5;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 A pin holds the start of a region, and the stores that `region move --to` and `region transfer-leader` have \
-named for it. A key at which no region begins releases its region's pin only if that names a store. \
+named for it. A key releases only a pin at that key; give the id to release the pin of the region around it. \
 `region list --pinned` shows the pins.")]
 pub(crate) struct Unpin {
     #[command(flatten)]
@@ -35,8 +37,8 @@ pub(crate) struct Unpin {
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct PinSelector {
-    /// Region ids, or keys of splits and moves
-    #[arg(value_name = "REGION", value_parser = RegionRef::parse_nonzero)]
+    /// Region ids, or the keys at which regions begin
+    #[arg(value_name = "REGION")]
     regions: Vec<RegionRef>,
     /// The regions that begin at a key with this prefix; an empty prefix means all
     #[arg(long, value_name = "KEY")]
@@ -93,12 +95,23 @@ impl Unpin {
             }
             finder.admin.release(&released).await?;
         }
-        let selection = match &self.which.prefix {
-            Some(prefix) => Some(Selection::prefix(global.parse_key(prefix)?)),
-            None => (!keys.is_empty()).then_some(Selection::Keys(keys)),
-        };
-        if let Some(selection) = selection {
-            released.extend(finder.admin.unpin(finder.kind, selection).await?);
+        if let Some(prefix) = &self.which.prefix {
+            let prefix = global.parse_key(prefix)?;
+            released = finder
+                .admin
+                .unpin(finder.kind, Selection::prefix(prefix.clone()))
+                .await?;
+            note_pinned_end(&finder, &prefix).await?;
+        } else if !keys.is_empty() {
+            released.extend(
+                finder
+                    .admin
+                    .unpin(finder.kind, Selection::Keys(keys.clone()))
+                    .await?,
+            );
+            if released.is_empty() && self.which.file.is_none() {
+                note_surrounding_pins(&finder, &keys).await?;
+            }
         }
         let pins = Vec::from_iter(released.iter().map(PinFields::of));
         global.show(&json!({ "released": pins }), &describe_release(&released));
@@ -126,6 +139,72 @@ impl PinFields<'_> {
             self.leader_store_id.map(|it| format!("leader {it}")),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("; ")
+    }
+}
+
+/// Names the pins of the regions around keys that have no pin of their own.
+async fn note_surrounding_pins(finder: &Finder<'_>, keys: &[Bytes]) -> Result<(), Failure> {
+    let pins = finder.admin.pins().await?;
+    for key in keys.iter().take(NAMED_MAX) {
+        for region in finder
+            .admin
+            .look_up(finder.kind, key.clone())
+            .await?
+            .regions
+        {
+            if let Some(pin) = pins.iter().find(|it| it.region == Some(region.id())) {
+                let ([start, _], id) = (format_bounds(&pin.bound, &[]), region.id());
+                output::print_note(&format!(
+                    "{} is in region {id}, which is pinned at {start} ({}); `region unpin {id}` releases that",
+                    text::escaped(key),
+                    PinFields::of(pin).parts()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Says if the first key after a prefix is pinned. That pin belongs to the next region.
+async fn note_pinned_end(finder: &Finder<'_>, prefix: &[u8]) -> Result<(), Failure> {
+    let (end, pins) = (prefix_end(prefix), finder.admin.pins().await?);
+    let mut cuts = finder
+        .admin
+        .key_sets(finder.kind)
+        .into_iter()
+        .map(|it| it.cut_before(&end));
+    if !end.is_empty() && cuts.any(|cut| pins.iter().any(|it| it.bound[..] == *cut.as_bytes())) {
+        output::print_note(&format!(
+            "the end of the prefix, {}, stays pinned; give it as a key to release it too",
+            text::escaped(&end)
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the pin of a region, if it has one.
+pub(super) async fn of_region(admin: &Admin, id: u64) -> Result<Option<Pin>, Failure> {
+    let pins = admin.pins().await?;
+    Ok(pins
+        .into_iter()
+        .find(|pin| pin.region.is_some_and(|it| it.0 == id)))
+}
+
+/// Names the pinned stores that a change of a region has released.
+pub(super) fn note_released_stores(id: u64, before: &Pin, after: Option<&Pin>) {
+    for store in &before.stores {
+        if after.is_none_or(|it| !it.stores.contains(store)) {
+            output::print_note(&format!(
+                "this releases the pinned replica of region {id} on store {store}"
+            ));
+        }
+    }
+    if let Some(store) = before.leader
+        && after.is_none_or(|it| it.leader != before.leader)
+    {
+        output::print_note(&format!(
+            "this releases the pinned leader of region {id} on store {store}"
+        ));
     }
 }
 

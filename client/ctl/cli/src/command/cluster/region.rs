@@ -11,7 +11,7 @@ use tinykv_console::output::{self, Output};
 use tinykv_placement::key_spaces::is_built_in;
 
 use super::{keep, operate, pins, scatter};
-use crate::region_ref::{KindArgs, RegionRef, kind_name, parse_range};
+use crate::region_ref::{Finder, KindArgs, Named, RegionRef, kind_name, parse_range};
 use crate::status::{Overview, Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
@@ -125,18 +125,21 @@ impl RegionCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             RegionCommand::List(list) => list.run(global).await,
-            RegionCommand::Show { id, kind } => match id {
-                RegionRef::Key(key) => find(global, &key, &kind).await,
-                RegionRef::Id(id) => {
-                    let region = Region::of(&kind.finder(global).await?.region(id).await?);
-                    match global.output() {
-                        Output::Json => output::print_json(&region),
-                        Output::Table => print_with_causes(&[region]),
+            RegionCommand::Show { id, kind } => {
+                let finder = kind.finder(global).await?;
+                match finder.named(&id)? {
+                    Named::Key(key) => find(&finder, key).await,
+                    Named::Id(id) => {
+                        let region = Region::of(&finder.region(id).await?);
+                        match global.output() {
+                            Output::Json => output::print_json(&region),
+                            Output::Table => print_with_causes(&[region]),
+                        }
+                        Ok(())
                     }
-                    Ok(())
                 }
-            },
-            RegionCommand::Find { key, kind } => find(global, &key, &kind).await,
+            }
+            RegionCommand::Find { key, kind } => find(&kind.finder(global).await?, &key).await,
             RegionCommand::GiveUp(give_up) => give_up.run(global).await,
             RegionCommand::Hot(hot) => hot.run(global).await,
             RegionCommand::Split(split) => split.run(global).await,
@@ -266,9 +269,9 @@ impl Hot {
 }
 
 /// Shows the region of a key, or both if it has two.
-async fn find(global: &Global, key: &str, kind: &KindArgs) -> Result<(), Failure> {
-    let found = kind.finder(global).await?.regions_to_show(key).await?;
-    match global.output() {
+async fn find(finder: &Finder<'_>, key: &str) -> Result<(), Failure> {
+    let found = finder.regions_to_show(key).await?;
+    match finder.global.output() {
         Output::Table => print_with_causes(&Vec::from_iter(found.iter().map(Region::of))),
         Output::Json => {
             let found = Vec::from_iter(found.iter().map(|it| KeyRegion {

@@ -7,6 +7,7 @@ use tinykv_client::admin::{ScatterProgress, Selection};
 use tinykv_client::routing::RegionId;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_console::output::format_count;
 
 use super::key_file;
 use super::wait::{DefaultWait, Stage, poll_until_done};
@@ -37,7 +38,6 @@ struct RegionSelector {
     /// Region ids, or keys in the regions
     #[arg(
         value_name = "REGION",
-        value_parser = RegionRef::parse_nonzero,
         conflicts_with_all = ["all", "prefix", "from", "to"]
     )]
     ids: Vec<RegionRef>,
@@ -122,7 +122,8 @@ impl RegionSelector {
 
 fn describe(progress: &ScatterProgress) -> String {
     let ScatterProgress { left, moving, .. } = progress;
-    format!("{left} regions left to spread, {moving} being moved")
+    let left = format_count(u64::from(*left), "region");
+    format!("{left} left to spread, {moving} being moved")
 }
 
 fn stage(progress: &ScatterProgress) -> Stage {

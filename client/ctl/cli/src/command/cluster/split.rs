@@ -24,7 +24,7 @@ use super::key_file;
 use super::operate::{self, Affected, PinArgs, Submitter, WaitArgs};
 use super::simulate::{Change, forecast, request_forecast};
 use crate::command::diagnose::explain;
-use crate::region_ref::{KindArgs, RegionRef, kind_name};
+use crate::region_ref::{KindArgs, RegionRef, kind_name, parse_id};
 
 /// A split whose region chooses the key.
 const IN_THE_MIDDLE: Action = Action::Split(SplitAtKeys { keys: Vec::new() });
@@ -83,9 +83,14 @@ impl Split {
         if keys.is_empty() && self.file.is_some() {
             return Err(Failure::Refused(key_file::NO_KEYS.to_owned()));
         }
+        if keys.iter().any(Bytes::is_empty) {
+            return Err(Failure::Refused("the key is empty".to_owned()));
+        }
         let finder = self.kind.finder(global).await?;
         let submitter = Submitter::new(&finder, self.waiting, self.pinning);
         let region = match &self.region {
+            // The flags then describe the keys to split at.
+            Some(RegionRef::Digits(digits)) if !keys.is_empty() => Some(parse_id(digits)?),
             Some(region) => Some(finder.id(region).await?),
             None => None,
         };
@@ -236,7 +241,8 @@ async fn print_dry_run(global: &Global, split: &admin::Split) -> Result<(), Fail
     let header = ["key", "kind", "region", "cut"];
     output::list(Output::Table, &keys, &header, |it| {
         vec![
-            text::truncate_key(&it.key),
+            // A space at the end of a key would be invisible.
+            text::truncate_key(&it.key).replace(' ', r"\x20"),
             it.kind.to_owned(),
             it.region_id.map_or("-".to_owned(), |id| id.to_string()),
             if it.exists { "exists" } else { "new" }.to_owned(),

@@ -45,7 +45,6 @@ pub(crate) struct Check {
     /// Region ids, or keys in the regions [default: all regions]
     #[arg(
         value_name = "REGION",
-        value_parser = RegionRef::parse_nonzero,
         conflicts_with_all = ["all", "from", "to"]
     )]
     ids: Vec<RegionRef>,
