@@ -15,6 +15,7 @@ mod status;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
@@ -37,6 +38,10 @@ const OPERATORS_MAX: usize = 56;
 
 /// Maximum number of those operators whose regions are not tiny.
 const LARGE_OPERATORS_MAX: usize = 8;
+
+/// A tiny region moves in about a second. An operator that takes this long shows that the cluster is
+/// overloaded, and no region counts as tiny meanwhile.
+const TINY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The tolerated difference between two stores.
 const TOLERANCE: u32 = 1;
@@ -78,6 +83,8 @@ struct Scatterer<'a> {
     busy: BTreeSet<GroupId>,
     /// Number of further operators that regions may get unless they are tiny.
     large_left: usize,
+    /// The size below which a region counts as tiny.
+    tiny_bytes: u64,
     /// Whether a peer is moving. Leaders wait for that, because a move can change the leader.
     is_moving_peers: bool,
     /// Number of `regions` that have been examined for a transfer.
@@ -97,6 +104,13 @@ impl<'a> Scatterer<'a> {
             leaders.apply_leader_steps(view, *id, operator.remaining_steps());
         }
         let unready = StoreLoads::from_counts(cluster, &held, |_| 0).excluded;
+        let is_overloaded = view.operators.values().any(|it| {
+            it.reason.rule == Rule::Scatter
+                && it.bytes < TINY_BYTES
+                && cluster.now >= it.began_at + TINY_TIME_MAX
+        });
+        let tiny_bytes = if is_overloaded { 0 } else { TINY_BYTES };
+        let is_tiny = |region: &RegionView| region.stats.size_bytes < tiny_bytes;
         let running = view.operators.progressing(cluster.now);
         let running = running.map(|it| (it.region, it.reason.rule));
         let large = running
@@ -118,6 +132,7 @@ impl<'a> Scatterer<'a> {
             large_left: cluster
                 .scale(LARGE_OPERATORS_MAX)
                 .saturating_sub(large.count()),
+            tiny_bytes,
             is_moving_peers: (scatter.operators(view))
                 .any(|it| matches!(it.action, Action::ReplaceReplica { .. })),
             examined: 0,
@@ -140,7 +155,7 @@ impl<'a> Scatterer<'a> {
     fn next(&mut self) -> Option<Decision> {
         let decision = self.next_move().or_else(|| self.next_transfer())?;
         self.busy.insert(decision.region);
-        self.large_left -= usize::from(!is_tiny(&self.cluster.view.regions[&decision.region]));
+        self.large_left -= usize::from(!self.is_tiny(&self.cluster.view.regions[&decision.region]));
         Some(decision)
     }
 
@@ -228,11 +243,15 @@ impl<'a> Scatterer<'a> {
         (!self.unready.contains_key(&from.store) && self.is_free(region)).then_some((from, to))
     }
 
+    fn is_tiny(&self, region: &RegionView) -> bool {
+        region.stats.size_bytes < self.tiny_bytes
+    }
+
     /// Returns whether the region may get an operator now.
     fn is_free(&self, region: &RegionView) -> bool {
         !self.busy.contains(&region.region.id)
             && self.scatter.budgets[&region.region.id] > 0
-            && (self.large_left > 0 || is_tiny(region))
+            && (self.large_left > 0 || self.is_tiny(region))
             && self.cluster.is_settled(region)
     }
 
@@ -275,10 +294,6 @@ fn suitable_stores(
 fn is_uneven(loads: &StoreLoads, from: StoreId, to: StoreId) -> bool {
     let counts = loads.get(from).zip(loads.get(to));
     counts.is_some_and(|(from, to)| from.load.saturating_sub(to.load) > TOLERANCE)
-}
-
-fn is_tiny(region: &RegionView) -> bool {
-    region.stats.size_bytes < TINY_BYTES
 }
 
 fn decision(

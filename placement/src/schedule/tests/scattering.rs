@@ -277,3 +277,16 @@ fn a_region_that_settles_after_its_move_is_not_reported_as_blocking() {
     let settling = progress(&mut world, NOW);
     assert_eq!((settling.left, settling.blocked_by.len()), (2, 0));
 }
+
+#[test]
+fn a_scatter_starts_few_operators_while_a_tiny_region_moves_slowly() {
+    let mut world = piled(200);
+    let decision = world.plan().remove(0);
+    let id = decision.region;
+    world.begin(decision);
+    assert_eq!(scatters(&world).len(), 55);
+    let mut operator = world.view.operators.take(id).expect("it runs");
+    operator.began_at = NOW - Duration::from_secs(5);
+    world.view.operators.begin(operator);
+    assert_eq!(scatters(&world).len(), 7);
+}
