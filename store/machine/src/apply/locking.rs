@@ -188,6 +188,11 @@ fn lock(
 ) -> Result<Answer, LockingError> {
     let keys: Vec<&Bytes> = claims.iter().map(|claim| &claim.key).collect();
     let locks = load(&keys, engine::raw_lock, Lock::decode, context)?;
+    // This lets a transaction remove or replace a damaged string. It comes after the locks, which must be read
+    // whole. Only the answer depends on the payload of a single key, and its leader completes a collection's head.
+    if matches!(claims, [only] if !only.needs_payload) {
+        context.omit_payloads();
+    }
     let values = load(&keys, engine::raw, StoredValue::decode, context)?;
     let (state, locked) = (load_state(context), next_serial(context));
     let time = state.time.max(now);

@@ -51,7 +51,7 @@ const ADVANCES_MAX: usize = 16;
 const ADVANCE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The leading bytes of a large raw value that determine its type and expiry, with room to spare.
-const HEADER_BYTES: usize = 32;
+pub(super) const HEADER_BYTES: usize = 32;
 
 /// The cutoffs of each key range: the time up to which expired values may be dropped, and the safe
 /// point for transactional keys.

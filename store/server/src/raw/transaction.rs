@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_command::locking::{Answer, Claim, Locking, Owner, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
+use tinykv_command::value::StoredValue;
 use tinykv_command::{Command, CommandError, Operation, Reply};
 use tinykv_keys::{KEY_BYTES_MAX, engine};
-use tinykv_lsm::Cached;
+use tinykv_lsm::{Cached, Snapshot};
 use tinykv_machine::cost;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
@@ -20,7 +21,8 @@ use tokio::sync::oneshot;
 
 use super::RawService;
 use super::contention::{Age, Contender, HolderId, LockingOutcome};
-use super::locks::{KEYS_MAX, Participants, Terms, coordinator};
+use super::expiry::HEADER_BYTES;
+use super::locks::{KEYS_MAX, LOCK_LOST, Participants, Terms, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, full_disk, request};
@@ -214,7 +216,8 @@ impl RawService {
     }
 
     /// Returns the number of leading claims whose values one command should load. They have at most
-    /// `bytes_max`. An unreadable value ends them, because a replica that must apply its lock would stop.
+    /// `bytes_max`. An unreadable value ends them, because a replica that must apply its lock would stop. A string
+    /// whose header is intact can be locked alone, without its payload.
     async fn count_fitting_claims(
         &self,
         claims: &[Claim],
@@ -238,7 +241,10 @@ impl RawService {
             {
                 bytes += match snapshot.get(&engine::raw(&claim.key)) {
                     Ok(value) => value.map_or(0, |it| it.len()),
-                    Err(error) if count == 0 => return Err(error.into()),
+                    Err(_) if count == 0 && needs_only_header(&snapshot, claim) => return Ok(1),
+                    // With a limit the answer is `TooLong`, after which the coordinator asks for no payload that
+                    // it may not need, and finally sets no limit.
+                    Err(error) if count == 0 && bytes_max == usize::MAX => return Err(error.into()),
                     Err(_) => break,
                 };
                 if bytes > bytes_max {
@@ -251,7 +257,48 @@ impl RawService {
         .await
     }
 
+    /// Executes a command, and completes the head of a collection that it has locked alone.
     async fn execute_locking(
+        &self,
+        to: &Destination,
+        command: Locking,
+        terms: Terms,
+    ) -> Result<LockingOutcome, ServeError> {
+        let first = match &command {
+            Locking::Begin { claims, .. }
+            | Locking::Lock { claims, .. }
+            | Locking::TryLock { claims, .. } => claims
+                .first()
+                .filter(|it| !it.needs_payload)
+                .map(|it| it.key.clone()),
+            _ => None,
+        };
+        let mut outcome = self.dispatch_locking(to, command, terms).await?;
+        // The replica may have read only the header of a large head. The lock keeps that head unchanged, and
+        // a transaction that has lost it cannot commit.
+        if let Some(key) = first
+            && let LockingOutcome::Answered(Answer::Locked { found, .. }) = &mut outcome
+            && let [(_, Some(head))] = &mut found[..]
+            && head.collection.is_some()
+            && head.payload.len() < HEADER_BYTES
+            && head.encode().len() == HEADER_BYTES
+        {
+            *head = Box::pin(self.read_whole(key)).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the stored value of a locked key.
+    async fn read_whole(&self, key: Bytes) -> Result<StoredValue, ServeError> {
+        let snapshot = self.shared.platform.lsm().snapshot();
+        self.on_pool(move || {
+            let stored = snapshot.get(&engine::raw(&key))?.ok_or(LOCK_LOST)?;
+            StoredValue::decode(&stored).map_err(|error| ServeError::Storage(error.to_string()))
+        })
+        .await
+    }
+
+    async fn dispatch_locking(
         &self,
         to: &Destination,
         mut command: Locking,
@@ -320,6 +367,13 @@ impl RawService {
         self.shared.blocked.waits.on_released(&released);
         Ok(answer)
     }
+}
+
+/// Returns whether a claim is for a string with a readable header, and needs no more of it.
+fn needs_only_header(snapshot: &Snapshot, claim: &Claim) -> bool {
+    let is_string = |it: Bytes| StoredValue::decode(&it).is_ok_and(|it| it.collection.is_none());
+    let header = || snapshot.get_header(&engine::raw(&claim.key)).ok().flatten();
+    !claim.needs_payload && header().is_some_and(is_string)
 }
 
 fn check_locks_allowed(space: Space) -> Result<(), RequestError> {
