@@ -5,6 +5,8 @@ mod atomicity;
 mod paused_leader;
 mod syncs;
 
+use std::process::Command;
+
 use tinykv_harness::operator::{split, transfer_leader};
 use tinykv_harness::resp::{Answer, Connection};
 use tinykv_harness::{Cluster, Node, scenario};
@@ -37,6 +39,20 @@ fn lead(cluster: &mut Cluster, key: &str, index: usize) {
     let store = stores.find(|it| it.address == cluster.address(Node::Store(index)));
     let id = store.expect("the store is registered").id;
     within_limit(transfer_leader(&cluster.placements(), key, id, TIME_LIMIT));
+}
+
+/// Compiles a library from C, and preloads it into a process that has yet to start.
+fn preload(cluster: &mut Cluster, node: Node, code: &str) {
+    let [source, library] =
+        ["preload.c", "preload.so"].map(|name| cluster.log_dir().join(name).display().to_string());
+    std::fs::write(&source, code).expect("the directory is writable");
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o", &library, &source, "-ldl"])
+        .output()
+        .expect("a C compiler is installed");
+    assert!(compiled.status.success(), "{compiled:?}");
+    let variable = ("LD_PRELOAD".to_owned(), library);
+    cluster.site(node).environment.extend([variable]);
 }
 
 fn connect(cluster: &Cluster, store: usize) -> Connection {

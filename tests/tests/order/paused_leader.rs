@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -10,7 +9,7 @@ use tinykv_harness::resp::Answer;
 use tinykv_harness::{Cluster, Node, pause_between_polls};
 use tokio::time::Instant;
 
-use super::{call, connect, lead, receive, send};
+use super::{call, connect, lead, preload, receive, send};
 
 /// A woken leader soon hears of its successor. Several readers and rounds make sure that a read comes first.
 const READERS: usize = 8;
@@ -27,20 +26,12 @@ pub(super) struct StoppableClock {
 impl StoppableClock {
     /// Compiles the library, and preloads it into a process that has yet to start.
     pub(super) fn install(cluster: &mut Cluster, node: Node) -> StoppableClock {
-        let [source, library, skipped] = ["stopped_clock.c", "stopped_clock.so", "skipped"]
-            .map(|name| cluster.log_dir().join(name).display().to_string());
-        fs::write(&source, include_str!("stopped_clock.c")).expect("the directory is writable");
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", &library, &source, "-ldl"])
-            .output()
-            .expect("a C compiler is installed");
-        assert!(compiled.status.success(), "{compiled:?}");
+        preload(cluster, node, include_str!("stopped_clock.c"));
+        let skipped = cluster.log_dir().join("skipped").display().to_string();
         let file = File::create(&skipped).expect("the directory is writable");
         file.set_len(8).expect("the disk has room");
-        cluster.site(node).environment.extend([
-            ("LD_PRELOAD".to_owned(), library),
-            ("SKIPPED_TIME_FILE".to_owned(), skipped),
-        ]);
+        let variable = ("SKIPPED_TIME_FILE".to_owned(), skipped);
+        cluster.site(node).environment.extend([variable]);
         StoppableClock {
             node,
             file,

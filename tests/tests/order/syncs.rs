@@ -4,9 +4,9 @@ use tinykv_client::Bytes;
 use tinykv_harness::layout::NO_LOAD_SPLITS;
 use tinykv_harness::operator::split_in_batches;
 use tinykv_harness::resp::Answer;
-use tinykv_harness::{Cluster, scenario};
+use tinykv_harness::{Cluster, Node, scenario};
 
-use super::{call, connect, pipeline, transaction};
+use super::{call, connect, pipeline, preload, transaction};
 use crate::{TIME_LIMIT, metric, within_limit};
 
 const SYNCS_MAX: u64 = 12;
@@ -17,7 +17,9 @@ const ATTEMPTS: usize = 30;
 
 #[test]
 fn writes_to_many_regions_share_their_syncs() {
-    let planned = Cluster::new(crate::binary(), 1, 1).expect("a plan");
+    let mut planned = Cluster::new(crate::binary(), 1, 1).expect("a plan");
+    // A starved development build proposes more slowly than a disk syncs, so each entry would get its own sync.
+    preload(&mut planned, Node::Store(0), include_str!("slow_sync.c"));
     let cluster = within_limit(scenario::start(
         planned.with_store_arguments(&NO_LOAD_SPLITS),
     ));
