@@ -280,15 +280,28 @@ impl Load {
         keys.sort_unstable();
         keys.dedup();
         let client = placements.raw_client(LAST_DEADLINE);
-        let number = history.new_caller();
-        for key in &keys {
-            if history.call(&client, number, key, Action::Get).await == Outcome::DefinitelyNot {
-                return Err(format!("{key} cannot be read within {LAST_DEADLINE:?}"));
-            }
+        // The other workloads still run, so one read after the other could take a minute.
+        let mut readers = Vec::new();
+        for part in keys.chunks(keys.len().div_ceil(LAST_READERS).max(1)) {
+            readers.push(read_each(&history, &client, part));
         }
+        futures::future::try_join_all(readers).await?;
         Ok(())
     }
 }
+
+async fn read_each(history: &History, client: &RawClient, keys: &[String]) -> Result<(), String> {
+    let number = history.new_caller();
+    for key in keys {
+        if history.call(client, number, key, Action::Get).await == Outcome::DefinitelyNot {
+            return Err(format!("{key} cannot be read within {LAST_DEADLINE:?}"));
+        }
+    }
+    Ok(())
+}
+
+/// Number of tasks that share the final reads.
+const LAST_READERS: usize = 16;
 
 /// Timeout of the final read of a key.
 const LAST_DEADLINE: Duration = Duration::from_secs(30);
