@@ -11,10 +11,13 @@ mod store;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tinykv_env::Prng;
-use tinykv_harness::resp::{Answer, command};
+use tinykv_harness::resp::{Answer, Connection, command};
+use tinykv_harness::{Cluster, Node};
 use tinykv_types::commands;
 
+use crate::binary;
 use forms::{ARGUMENTS_MAX, Form, Shape};
 use store::{BUDGET_BYTES, Outcome, Store};
 
@@ -139,18 +142,31 @@ fn a_large_command_is_refused_while_other_connections_overdraw_the_memory() {
 }
 
 #[test]
-fn a_read_is_given_up_after_its_client_has_closed_the_connection() {
+fn a_read_that_is_too_large_to_be_atomic_is_refused_whole() {
     let store = Store::start();
-    // Its keys are read 64 at a time, one request after the other.
     let keys = Vec::from_iter((0..ARGUMENTS_MAX - 1).map(|it| it.to_string()));
     let words = Vec::from_iter(
         ["EXISTS"]
             .into_iter()
-            .chain(keys.iter().map(String::as_str))
-            .map(str::as_bytes),
+            .chain(keys.iter().map(String::as_str)),
     );
-    let mut client = store.connect();
-    client.send(&command(&words)).expect("it is read");
+    let reply = store.connect().call(&words).expect("a reply");
+    assert!(
+        reply.is_error("ERR the store refuses: the call needs more than"),
+        "{reply:?}"
+    );
+}
+
+#[test]
+fn a_read_is_given_up_after_its_client_has_closed_the_connection() {
+    let mut cluster = Cluster::new(binary(), 1, 3).expect("a plan");
+    cluster.start_stores(3);
+    let mut client = Connection::open(&cluster.resp()[0]).expect("the store listens");
+    // Without a majority, the read would wait until its deadline.
+    for node in [Node::Store(1), Node::Store(2)] {
+        cluster.signal(node, Signal::SIGSTOP).expect("it runs");
+    }
+    client.send(b"EXISTS a z\r\n").expect("it is read");
     client.end_input().expect("it is open");
     let reply = client.read().expect("a reply");
     assert!(
