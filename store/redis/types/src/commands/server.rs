@@ -8,6 +8,9 @@ use crate::failure::{Outcome, error};
 use crate::reply::Reply;
 use crate::unit::{Channel, Message};
 
+/// Number of channels for which the first run of a script assumes a recipient.
+const GUESSED_COUNTS_MIN: usize = 1_024;
+
 pub(super) fn ping(_: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     match words {
         [_] => Ok(Reply::simple("PONG")),
@@ -53,9 +56,10 @@ pub(super) fn publish(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     Ok(Reply::count(recipients.count(&channel).unwrap_or_else(
         || {
-            // This run is discarded. With a count above 0, the script names its other channels.
+            // This run is discarded. With a count above 0, the script names its other channels. A loop
+            // that waits for a count of 0 must end, so each run can only double the known channels.
             cx.session.uncounted.insert(channel);
-            1
+            u64::from(cx.session.uncounted.len() <= GUESSED_COUNTS_MIN + recipients.counts.len())
         },
     )))
 }
