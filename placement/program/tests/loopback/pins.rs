@@ -118,7 +118,7 @@ async fn the_most_pins_survive_a_restart_and_enlarge_no_heartbeat() {
     drop(hand);
     placement.stop().await;
 
-    // The replay of so many pins can outlast one call's wait for a leader.
+    // The replay of so many pins can take longer than a call waits for a leader.
     let placement = Placement::launch(data.path(), &["--addr", "127.0.0.1:0"]).await;
     let mut hand = Hand::new(&placement).await;
     eventually("a leader", async || {

@@ -150,7 +150,7 @@ impl Scatter {
 }
 
 impl ClusterModel {
-    /// Forgets the scatters whose regions are spread, and fails those that cannot go on.
+    /// Forgets the scatters whose regions are spread, and fails those that cannot continue.
     pub(crate) fn end_scatters(&mut self, settings: &Settings, now: Duration) {
         let cluster = Cluster::new(self, settings, now);
         let status = |it: &Scatter| it.failure.is_none().then(|| cluster.scatter_status(it));

@@ -1,4 +1,4 @@
-//! What a pin keeps in place, what wins over it, and how manual requests change it.
+//! The effects of pins, the rules that override them, and their changes by manual requests.
 
 use std::sync::Arc;
 

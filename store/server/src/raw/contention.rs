@@ -202,7 +202,7 @@ impl Contention {
             is_safe_to_await,
         };
 
-        // A transaction may read its own keys again, whoever waits for them.
+        // A transaction may read its own keys again, even if others wait for them.
         let older = self.older_waiters(region, contender.age);
         let is_wanted = |key: &Bytes| older.iter().any(|it| it.keys.binary_search(key).is_ok());
         let is_own =

@@ -152,7 +152,7 @@ impl UnitService {
                 .for_each(|job| job.end(Ok(Step::TooLong.into()))),
         }
         {
-            // The release in a silent region goes on, but does not hold up the next group.
+            // The release in a silent region continues, but does not delay the next group.
             let mut release = pin!(transaction.release());
             let is_released = tokio::select! {
                 biased;

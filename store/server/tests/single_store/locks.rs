@@ -127,7 +127,7 @@ async fn a_holder_of_locks_waits_only_for_a_younger_transaction() {
         };
         assert_eq!(running.try_as(first, 26).await, Tried::Waiting("k4".into()));
 
-        // A coordinator of 0.1.5 gives no age. It never waits in `TryLock`, and nobody waits for it.
+        // A coordinator of 0.1.5 gives no age. It never waits in `TryLock`, and no transaction waits for it.
         let ageless = |serial| Locking::TryLock {
             owner: owner(serial),
             claims: claims(&["k5"]),
